@@ -31,6 +31,11 @@ func (r *Reader) History(q *QueueConfig) (h sinkstate.HistoryQueue, ok bool, _ e
 			continue
 		}
 
+		var erasure struct{ Generation int64 } // a part of sinkstate.Erasure
+		if err := r.sinkReader(q.Tenant).getJSON(sinkstate.ErasureKey(q.Name), &erasure); err != nil {
+			return h, false, err
+		}
+
 		// Like a table, the history has the current day and that many whole days before it.
 		const day = 24 * time.Hour
 		since := r.s.meta.now.Floor(day).Add(-time.Duration(q.Int(command.OptSinkHistoryDays)) * day)
@@ -45,6 +50,7 @@ func (r *Reader) History(q *QueueConfig) (h sinkstate.HistoryQueue, ok bool, _ e
 			Since:    max(since, history.Since),
 
 			RemovedBefore: r.Removed(q.ID).Below,
+			Generation:    erasure.Generation,
 		}, true, nil
 	}
 	return h, false, nil

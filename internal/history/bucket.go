@@ -22,7 +22,7 @@ import (
 )
 
 // This file contains the functions that load cache entries from the bucket. They read only
-// committed windows, which never change.
+// committed windows, which only an erasure changes.
 
 // never is a timestamp after that of any record.
 const never = record.Micros(math.MaxInt64)
@@ -73,6 +73,9 @@ func (h *History) window(p *sinkstate.HistoryPartition, k uint64, when need) (va
 			v, err := h.unpackWindow(ctx, queue, part, before, reserve)
 			if s3client.IsNotFound(err) { // it may have expired since the start of the history was found
 				h.cache.removeIf(func(e *entry) bool { return e.queue == part.queue && e.kind == oldestKind })
+				if known, _ := h.rewritten.get(part.queue); known.has(k) {
+					h.rewritten.set(part.queue, windowRange{})
+				}
 			}
 			return v, err
 		})
@@ -109,7 +112,7 @@ func (h *History) unpackWindow(
 	var spooled int64 // one object at a time is copied to the disk, and checked before it is unpacked
 	for _, o := range m.Objects {
 		total += o.Bytes
-		spooled = max(spooled, o.Bytes)
+		spooled = max(spooled, o.MaxBytes())
 	}
 	if total > smallObjectBytes || len(m.Objects) > smallObjects {
 		if err := h.cache.admitLarge(part); err != nil {
@@ -121,11 +124,19 @@ func (h *History) unpackWindow(
 	}
 
 	w := tableWriter{dir: h.opts.Dir, reserve: reserve}
-	err = lake.ReadObjects(ctx, h.store, &m, h.opts.Dir, func(r lake.Row) error {
-		if r.TS >= before {
-			return nil
-		}
-		return w.add(r.Partition, r.Offset, r.TS, r.TxID, r.Payload)
+	err = lake.ReadObjects(ctx, h.store, &m, h.opts.Dir, lake.Visitor{
+		Row: func(r lake.Row) error {
+			if r.TS >= before {
+				return nil
+			}
+			return w.add(r.Partition, r.Offset, r.TS, r.TxID, r.Payload)
+		},
+		Hole: func(run record.Run) error {
+			if run.TS >= before {
+				return nil
+			}
+			return w.addHole(run)
+		},
 	})
 	t, err := w.finish(cmp.Or(err, reserve(-spooled)))
 	if isOfOneObject(err) && part.partition == "" && len(m.Objects) > 0 && m.Objects[0].Partition != nil {
@@ -242,6 +253,9 @@ func (h *History) oldest(q sinkstate.HistoryQueue) (value, error) {
 // A binary search for the first existing window could hit a single deleted object, and conclude
 // that all earlier windows have expired. So a missing manifest never advances the search. Only a
 // listing does, because it shows which objects remain.
+//
+// A window whose objects an erasure has rewritten can outlive its successors. So it is served only if nothing is
+// missing between it and the next window that has an original object.
 func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ value, err error) {
 	k := q.First + uint64(sort.Search(int(q.Last+1-q.First), func(i int) bool {
 		if err != nil {
@@ -253,8 +267,13 @@ func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ v
 		}
 		return failure != nil || m.End > q.Since
 	}))
+	if err != nil {
+		return value{}, err
+	}
 
-	for err == nil && k <= q.Last {
+	var survivor value // the first of the rewritten windows before k, if nothing is missing since then
+	oldestOr := func(v value) value { return cmp.Or(survivor, v) }
+	for k <= q.Last {
 		m, err := h.readManifest(ctx, q.Queue, k)
 		switch {
 		case s3client.IsNotFound(err):
@@ -263,9 +282,10 @@ func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ v
 			// the window reports the error.
 			next, err := h.nextStored(ctx, q, k-1)
 			if err != nil || next == k {
-				return value{first: k, time: never}, err
+				return oldestOr(value{first: k, time: never}), err
 			}
 			k = next
+			survivor = value{}
 			continue
 		case err != nil:
 			return value{}, err
@@ -273,16 +293,44 @@ func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ v
 			k++
 			continue
 		case m.End > q.Since:
-			if exists, err := h.hasObjects(ctx, m.Objects); exists || err != nil {
-				return value{first: k, time: *m.MinTS}, err
+			objects := slices.DeleteFunc(slices.Clone(m.Objects), lake.DataObject.IsRewritten)
+			isRewritten := len(objects) == 0
+			if isRewritten {
+				objects = m.Objects
+			}
+
+			exists, err := h.hasObjects(ctx, objects)
+			if err != nil || (exists && !isRewritten) {
+				return oldestOr(value{first: k, time: *m.MinTS}), err
+			}
+			if exists {
+				survivor = oldestOr(value{first: k, time: *m.MinTS})
+				k = h.passRewritten(q.QueueID, survivor.first, k)
+				continue
 			}
 		}
 
+		survivor = value{}
 		if k, err = h.nextStored(ctx, q, k); err != nil {
 			return value{}, err
 		}
 	}
-	return value{first: k, time: never}, err
+	return oldestOr(value{first: k, time: never}), nil
+}
+
+// windowRange is the windows from first to last. The zero value has no window.
+type windowRange struct{ first, last uint64 }
+
+func (r windowRange) has(k uint64) bool { return r.first <= k && k <= r.last }
+
+// passRewritten notes that the windows from first to k are rewritten and complete, and returns the next window that
+// is not known to be. One erasure may rewrite thousands of windows, and findOldest runs every few minutes.
+func (h *History) passRewritten(queue record.QueueID, first, k uint64) uint64 {
+	if known, _ := h.rewritten.get(queue); known.has(k) {
+		k = known.last
+	}
+	h.rewritten.set(queue, windowRange{first: first, last: k})
+	return k + 1
 }
 
 // hasObjects checks the bucket for the first and the last object of a window.

@@ -90,6 +90,7 @@ type entry struct {
 	skips map[int32]Skip // for Failure.Skips
 
 	isLoading    bool
+	isOutdated   bool      // its load may have read the manifest before an erasure
 	isWanted     bool      // requested by a reader, not only by a read-ahead
 	mayBeLarge   bool      // requested with a need other than ifSmall
 	hasDownload  bool      // its load holds one of cache.downloads
@@ -110,8 +111,8 @@ const (
 
 var (
 	errNotCached = errors.New("not in the cache")
-	// errAbandoned ends a load that nobody waits for, or that must release its disk space to an
-	// older load.
+	// errAbandoned ends a load that nobody waits for, that is outdated, or that must release its disk
+	// space to an older load.
 	errAbandoned = errors.New("the load was abandoned")
 	// errLarge ends the load of a large window that holds no download slot. The error is cached
 	// only for ifSmall requests.
@@ -142,6 +143,8 @@ type cache struct {
 	started uint64      // counts the loads
 	held    int64       // the sum of entry.held
 	blocked *entry      // the oldest load that waits for bytes
+	// generations has the highest sinkstate.HistoryQueue.Generation of each queue that has had an erasure.
+	generations map[record.QueueID]int64
 }
 
 func newCache(opts *Options) *cache {
@@ -152,6 +155,8 @@ func newCache(opts *Options) *cache {
 		downloads: slots{free: maxDownloads},
 		entries:   map[key]*entry{},
 		shares:    map[key]int{},
+
+		generations: map[record.QueueID]int64{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.running.Go(func() {
@@ -196,6 +201,30 @@ func (c *cache) stalledQueues() map[string]bool {
 		}
 	}
 	return queues
+}
+
+// setGeneration drops the windows of a queue if an erasure has changed its manifests since they were requested.
+// That includes the windows that are being loaded. A reader with an older view of the state gets the new windows.
+func (c *cache) setGeneration(queue record.QueueID, generation int64) {
+	if generation == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if generation <= c.generations[queue] {
+		return
+	}
+
+	c.generations[queue] = generation
+	for _, e := range c.entries {
+		switch {
+		case e.queue != queue || e.kind != windowKind:
+		case e.isLoading:
+			e.isOutdated = true
+		default:
+			c.remove(e)
+		}
+	}
 }
 
 // get returns a value, the error of its last load, or sinkstate.ErrHistoryPending.
@@ -351,7 +380,7 @@ func (c *cache) finish(e *entry, v value, err error) {
 	}
 
 	switch {
-	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil, errors.Is(err, errLarge) && e.mayBeLarge:
+	case errors.Is(err, errAbandoned) || c.ctx.Err() != nil, e.isOutdated, errors.Is(err, errLarge) && e.mayBeLarge:
 		c.remove(e)
 	case errors.Is(err, errLarge):
 	case isNew:
@@ -411,7 +440,7 @@ func (c *cache) tryReserve(e *entry, bytes, room int64) (isDone bool, _ error) {
 	isProgress := isGranted && bytes != 0
 
 	switch {
-	case c.ctx.Err() != nil, wouldDeadlock, isForgotten && !isProgress:
+	case c.ctx.Err() != nil, e.isOutdated, wouldDeadlock, isForgotten && !isProgress:
 		return true, errAbandoned
 	case isGranted:
 		c.held += bytes

@@ -16,6 +16,9 @@
 // (cache.go), and fails with sinkstate.ErrHistoryPending. The progress of a seek is cached by offset,
 // so that the next attempt continues there. There is no state per reader.
 //
+// A table has a hole for each run of erased records, so that their offsets do not count as lost. An erasure moves no
+// record, so it outdates only the tables: the cached progress of seeks and searches, and the starts, stay true.
+//
 // Offsets repeat after a queue is deleted, and after a resume. So a record is served only if it is
 // not older than its partition, and if no resume has excluded it (sinkapi.Inherited).
 package history
@@ -70,6 +73,8 @@ type History struct {
 	seeks  recent[seekKey, progress]
 	starts recent[record.PartitionID, start]
 	scans  recent[timeKey, timeScan]
+	// rewritten saves findOldest from reading the same rewritten windows again.
+	rewritten recent[record.QueueID, windowRange]
 
 	downloaded, skipped atomic.Int64
 }
@@ -114,6 +119,7 @@ func (h *History) KnownStart(id record.PartitionID) (int64, bool) {
 // cannot be read, the result still contains their window, and the offset -1. Later windows can then
 // be served.
 func (h *History) findStart(p *sinkstate.HistoryPartition) (start, error) {
+	h.cache.setGeneration(p.QueueID, p.Generation) // every read and every search begins here
 	if p.LogStart == 0 || p.First > p.Last {
 		s := start{window: p.Last + 1, offset: p.LogStart}
 		h.starts.set(p.ID, start{offset: s.offset})
@@ -142,7 +148,7 @@ func (h *History) findStart(p *sinkstate.HistoryPartition) (start, error) {
 		s.offset, err = h.passGaps(p, s)
 	} else if err == nil {
 		var found progress
-		found, _, err = h.seek(p, seekKey{partition: p.ID, window: oldest.first}, now)
+		found, _, err = h.seek(p, seekKey{partition: p.ID, window: oldest.first, findsErased: true}, now)
 		s.offset = found.offset
 		if isOfOneObject(err) {
 			return start{window: oldest.first, offset: -1}, err
@@ -172,7 +178,7 @@ func (h *History) passGaps(p *sinkstate.HistoryPartition, s start) (int64, error
 		return offset, nil
 	}
 
-	k := seekKey{partition: p.ID, window: s.window, offset: offset}
+	k := seekKey{partition: p.ID, window: s.window, offset: offset, findsErased: true}
 	at, isStarted := h.seeks.get(k)
 	if !isStarted {
 		at = progress{window: s.window, offset: offset, limit: p.Last + 1}
@@ -297,7 +303,7 @@ func (h *History) seekCached(r *sinkstate.HistoryRead) (*table, error) {
 	}
 
 	r.Next = found.offset
-	if skipped := r.Gaps.Records(r.Offset, r.Next); skipped > 0 && !found.isCounted {
+	if skipped := r.Gaps.Records(r.Offset, r.Next) - found.erased; skipped > 0 && !found.isCounted {
 		found, _ = h.seeks.get(k)
 		found.isCounted = true
 		h.seeks.set(k, found)
@@ -320,18 +326,24 @@ func (h *History) Read(r *sinkstate.HistoryRead, visit func(record.Record, recor
 
 	// The consumer will ask for the offset after its last record, which then needs no bisection.
 	next := progress{window: r.Window, offset: r.Next}
+	afterLast := r.Next
 	defer func() {
-		if next.offset > r.Next {
-			h.seeks.set(seekKey{partition: r.ID, offset: next.offset}, next)
+		if afterLast > r.Next {
+			h.seeks.set(seekKey{partition: r.ID, offset: afterLast}, next)
 		}
 	}()
 
 	s := findOffset(v.table, &r.HistoryPartition, r.Next)
 	for s.scan() {
 		// Leave a gap in the offsets to Seek, which skips and counts it.
-		if s.offset != next.offset || s.offset >= r.LogStart {
+		if s.first != next.offset || s.first >= r.LogStart {
 			return nil
 		}
+		if s.isHole {
+			next.passHole(s.row)
+			continue
+		}
+
 		rec := s.record()
 		if s.err != nil {
 			break
@@ -340,6 +352,8 @@ func (h *History) Read(r *sinkstate.HistoryRead, visit func(record.Record, recor
 			return err
 		}
 		next.offset++
+		next.erased = 0
+		afterLast = next.offset
 	}
 
 	switch {

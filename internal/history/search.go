@@ -101,6 +101,9 @@ func (h *History) search(p *sinkstate.HistoryPartition, k timeKey) (offset, reco
 		var last row
 		for s.scan() {
 			last = s.row
+			if s.isHole {
+				continue
+			}
 			recordTime = int64(s.ts)
 			if k.isEventTime {
 				recordTime = eventtime.Of(s.record().Payload, s.ts)

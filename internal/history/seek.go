@@ -15,6 +15,8 @@ type seekKey struct {
 	partition record.PartitionID
 	offset    int64
 	window    uint64
+	// findsErased means that the search may end at an erased record.
+	findsErased bool
 }
 
 // progress is the position of a search. The record is not before this window and offset.
@@ -24,10 +26,18 @@ type progress struct {
 	// limit is the upper bound of a bisection: the checkpoints from window to limit-1 may still
 	// advance the search.
 	limit uint64
+	// erased counts the erased records that the search has passed.
+	erased int64
 	// isCounted means that the offsets before the record were reported as skipped.
 	isCounted bool
 	// readsOn means that a consumer has read the partition up to the end of an earlier window.
 	readsOn bool
+}
+
+// passHole advances a search past the erased records of a hole.
+func (at *progress) passHole(hole row) {
+	at.erased += hole.offset + 1 - max(hole.first, at.offset)
+	at.offset = hole.offset + 1
 }
 
 // seek continues a search. It returns the window and the offset of the record, and the table that
@@ -61,13 +71,19 @@ func (h *History) seek(p *sinkstate.HistoryPartition, k seekKey, when need) (pro
 		v, err := h.window(p, at.window, ifCached)
 		if err == nil {
 			s := findOffset(v.table, p, at.offset)
-			switch isFound := s.scan(); {
+			isFound := s.scan()
+			for ; isFound && s.isHole && !k.findsErased && s.first < p.LogStart; isFound = s.scan() {
+				at.passHole(s.row)
+			}
+
+			found.erased = at.erased
+			switch {
 			case s.err != nil:
 				return at, nil, pendingIfEvicted(s.err)
-			case isFound && s.offset >= p.LogStart:
+			case at.offset >= p.LogStart, isFound && s.first >= p.LogStart:
 				return found, nil, nil
 			case isFound:
-				found.offset = s.offset
+				found.offset = max(s.first, at.offset)
 				return found, v.table, nil
 			}
 		}
@@ -120,7 +136,7 @@ func (h *History) windowAfterDamage(p *sinkstate.HistoryPartition, at progress) 
 
 		s := findOffset(v.table, p, 0)
 		switch isFound := s.scan(); {
-		case s.err != nil || (isFound && s.offset > at.offset):
+		case s.err != nil || (isFound && s.first > at.offset):
 			return 0, pendingIfEvicted(s.err)
 		case isFound:
 			return k, nil

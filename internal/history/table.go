@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"sort"
@@ -27,6 +28,9 @@ const (
 	// A row stores its offset, its timestamp, the lengths of its partition name, transaction id and
 	// payload, and then those three values.
 	rowHeaderBytes = 8 + 8 + 4 + 4 + 4
+	// A hole is one row for a run of erased records. It has the run's last offset, this mark as the length of its
+	// transaction id, and the run's first offset as its payload.
+	holeMark = math.MaxUint32
 )
 
 // table is an unpacked window or checkpoint: uncompressed rows, sorted by partition name, timestamp
@@ -49,6 +53,8 @@ func (t *table) close() {
 // row is the header of a row in a table.
 type row struct {
 	offset     int64
+	first      int64 // the first offset of a hole; otherwise offset
+	isHole     bool
 	ts         record.Micros
 	txID, body int   // the lengths of the transaction id, and of that and the payload
 	end        int64 // the position of the next row
@@ -112,15 +118,27 @@ func (s *scanner) readHeader(position int64) (order int) {
 		return 0
 	}
 
-	length := func(i int) int { return int(binary.LittleEndian.Uint32(header[16+4*i:])) }
+	length := func(i int) uint32 { return binary.LittleEndian.Uint32(header[16+4*i:]) }
 	s.row = row{
 		offset: int64(binary.LittleEndian.Uint64(header)),
 		ts:     record.Micros(binary.LittleEndian.Uint64(header[8:])),
-		txID:   length(1),
-		body:   length(1) + length(2),
+		isHole: length(1) == holeMark,
 	}
-	s.end = position + int64(rowHeaderBytes+length(0)+s.body)
-	return bytes.Compare(s.read(position+rowHeaderBytes, length(0)), []byte(s.partition))
+	if !s.isHole {
+		s.txID = int(length(1))
+	}
+	s.body = s.txID + int(length(2))
+	name := int(length(0))
+	s.end = position + int64(rowHeaderBytes+name+s.body)
+	order = bytes.Compare(s.read(position+rowHeaderBytes, name), []byte(s.partition))
+
+	s.first = s.offset
+	if s.isHole {
+		if first := s.read(s.end-8, 8); s.err == nil {
+			s.first = int64(binary.LittleEndian.Uint64(first))
+		}
+	}
+	return order
 }
 
 func (s *scanner) read(position int64, n int) []byte {
@@ -152,6 +170,18 @@ type tableWriter struct {
 
 // add appends a row. The rows must come in the order of the table.
 func (w *tableWriter) add(partition string, offset int64, ts record.Micros, txID string, payload []byte) error {
+	return w.addRow(partition, offset, ts, uint32(len(txID)), txID, payload)
+}
+
+// addHole is like add, for erased records.
+func (w *tableWriter) addHole(run record.Run) error {
+	first := binary.LittleEndian.AppendUint64(nil, uint64(run.From))
+	return w.addRow(run.Partition, run.To, run.TS, holeMark, "", first)
+}
+
+func (w *tableWriter) addRow(
+	partition string, offset int64, ts record.Micros, txIDLength uint32, txID string, payload []byte,
+) error {
 	t := &w.table
 	if len(t.blocks) == 0 || t.size-t.blocks[len(t.blocks)-1] >= blockBytes {
 		t.blocks = append(t.blocks, t.size)
@@ -159,8 +189,8 @@ func (w *tableWriter) add(partition string, offset int64, ts record.Micros, txID
 
 	b := binary.LittleEndian.AppendUint64(w.buffer, uint64(offset))
 	b = binary.LittleEndian.AppendUint64(b, uint64(ts))
-	for _, length := range []int{len(partition), len(txID), len(payload)} {
-		b = binary.LittleEndian.AppendUint32(b, uint32(length))
+	for _, length := range []uint32{uint32(len(partition)), txIDLength, uint32(len(payload))} {
+		b = binary.LittleEndian.AppendUint32(b, length)
 	}
 	b = append(append(append(b, partition...), txID...), payload...)
 

@@ -16,7 +16,7 @@ import (
 // other error is worth a retry too, because the bucket may recover. A History is safe for concurrent use.
 type History interface {
 	// Start returns the lowest offset that can be read from a partition. It is at most p.LogStart, and
-	// never within a gap.
+	// never within a gap. It may be the offset of an erased record, so that an erasure puts no consumer out of range.
 	Start(p *HistoryPartition) (int64, error)
 	// KnownStart returns the last result of Start for a partition, if this node still caches that
 	// result.
@@ -24,9 +24,9 @@ type History interface {
 	// Seek locates the first record of each read, and sets the read's result fields. The reads
 	// belong to one fetch request.
 	Seek(reads []*HistoryRead)
-	// Read calls visit for the records that Seek found, in order, until visit returns an error or
-	// their window ends. If the window was evicted from the cache, Read may visit no record. visit
-	// must not keep a record's bytes.
+	// Read calls visit for the records that Seek found, in order, without the erased ones, until visit
+	// returns an error or their window ends. If the window was evicted from the cache, Read may visit no
+	// record. visit must not keep a record's bytes.
 	Read(r *HistoryRead, visit func(rec record.Record, ts record.Micros) error) error
 	// SeekTime returns the first record that was stored at or after the time at. found is false if
 	// the log still stores the record, or if there is no such record.
@@ -54,6 +54,8 @@ type HistoryQueue struct {
 	Excluded sinkapi.Exclusions
 	// Since is the start of the oldest day that is served. Every removed record is older than RemovedBefore.
 	Since, RemovedBefore record.Micros
+	// Generation is that of the queue's Erasure, or 0.
+	Generation int64
 }
 
 // HistoryPartition describes a partition with a history. All fields are from one view of the state.
