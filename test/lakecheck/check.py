@@ -14,6 +14,7 @@ It shares no code with `queen lake verify`, so that one of the two is likely to 
 import argparse
 import calendar
 import hashlib
+import heapq
 import json
 import os
 import re
@@ -26,7 +27,7 @@ import zlib
 import parquetobject
 
 FIELDS = ["sink", "tenant", "queue", "k", "tStart", "tEnd", "format", "compression", "layout", "objects", "records",
-          "bytes", "partitions", "minTs", "maxTs", "lost", "columns", "lastColumnId", "dropped", "writer",
+          "bytes", "partitions", "minTs", "maxTs", "lost", "erased", "columns", "lastColumnId", "dropped", "writer",
           "committedAt"]
 ISO = re.compile(r"^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)\.(\d{6})Z$")
 WRITERS = {("jsonl", "zstd"): "queen-s3/2.0.0 jsonl+zstd", ("jsonl", "gzip"): "queen-s3/2.0.0 jsonl+gzip", ("jsonl", "none"): "queen-s3/2.0.0 jsonl",
@@ -191,12 +192,19 @@ def check_payload(payload):
 def parse_manifest(data):
     pairs = json.loads(data.decode("utf-8"), object_pairs_hook=list)
     names = [n for n, _ in pairs]
-    want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs", "columns", "lastColumnId", "dropped")]
+    want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs", "erased", "columns", "lastColumnId", "dropped")]
     if names != want:
         raise Violation("manifest fields are %s, not %s" % (",".join(names), ",".join(want)))
     m = dict(pairs)
     m["objects"] = [dict(o) for o in m["objects"]]
+    for o in m["objects"]:
+        if "earlier" in o:
+            o["earlier"] = [dict(c) for c in o["earlier"]]
+        if "next" in o:
+            o["next"] = dict(o["next"])
     m["lost"] = [dict(r) for r in m["lost"]]
+    if "erased" in m:
+        m["erased"] = [dict(r) for r in m["erased"]]
     if "columns" in m:
         m["columns"] = [{k: dict(v) if k == "stats" else v for k, v in c} for c in m["columns"]]
     if "dropped" in m:
@@ -218,6 +226,27 @@ def compact(m):
             return "[" + ",".join(text(x) for x in v) + "]"
         return "{" + ",".join(quote(k) + ":" + ("true" if k in ("lenient", "converts", "automatic") and x is True else text(x)) for k, x in v.items()) + "}"
     return text(m)
+
+
+def place(rec):
+    """The order of a window's records (formats 7.2)."""
+    return rec[0].encode("utf-8"), rec[3], rec[1]
+
+
+def erased_records(m):
+    """The erased records of a window in their order, with None as transaction id and payload (formats 7.3)."""
+    if "erased" not in m:
+        return []
+    if not m["erased"] or any("stats" in c for c in m.get("columns", [])):
+        raise Violation("erased is empty, or the columns still have stats")
+    holes = []
+    for r in m["erased"]:
+        if list(r) != ["partition", "ts", "from", "to"] or not 0 <= r["from"] <= r["to"] < r["from"] + m["records"] - len(holes):
+            raise Violation("erased range %s" % r)
+        if holes and place(holes[-1]) >= place((r["partition"], r["from"] - 1, None, r["ts"])):
+            raise Violation("erased range %s overlaps, adjoins or precedes the one before" % r)
+        holes += [(r["partition"], offset, None, r["ts"], None) for offset in range(r["from"], r["to"] + 1)]
+    return holes
 
 
 class Cell:
@@ -280,11 +309,18 @@ class Queue:
         records, size = 0, 0
         partitions, timestamps = set(), []
         last = None
+        erased = erased_records(m)
         for o in m["objects"]:
             self.seen.add(o["key"])
             n, offsets = 0, []
-            for rec in self.object(m, o):
-                order = (rec[0].encode("utf-8"), rec[3], rec[1])
+            committed = o.get("earlier", [o])[0]
+            holes = [rec for rec in erased if rec[0] == o.get("partition", rec[0])]
+            if not holes and ("earlier" in o or "next" in o):
+                raise Violation("%s has several contents, but no erased record" % o["key"])
+            gone = set(map(place, holes))
+            kept = (rec for rec in self.object(m, o) if place(rec) not in gone)
+            for rec in heapq.merge(kept, holes, key=place):
+                order = place(rec)
                 if last is not None and order <= last:
                     raise Violation("record %s/%d is out of order" % (rec[0], rec[1]))
                 last = order
@@ -297,9 +333,11 @@ class Queue:
                 n += 1
             if "partition" in o and (o["firstOffset"], o["lastOffset"]) != (min(offsets, default=-1), max(offsets, default=-1)):
                 raise Violation("%s holds other offsets than its key and the manifest say" % o["key"])
-            if n != o["records"]:
-                raise Violation("%s holds %d records, the manifest says %d" % (o["key"], n, o["records"]))
-            records, size = records + n, size + o["bytes"]
+            if n != committed["records"]:
+                raise Violation("%s holds %d records with the erased ones, the manifest says %d" % (o["key"], n, committed["records"]))
+            records, size = records + n, size + committed["bytes"]
+        if {rec[0] for rec in erased} - partitions:
+            raise Violation("erased names a partition that has no object")
         self.sums(m, records, size, partitions, timestamps)
         self.windows += 1
         self.end = m["tEnd"]
@@ -329,8 +367,11 @@ class Queue:
         self.unit = None if self.align == "none" else UNITS["hour"]
         names = []
         for o in m["objects"]:
-            if list(o) != FIELDS_OF[m["layout"]]:
+            if list(o) != FIELDS_OF[m["layout"]] + [f for f in ("earlier", "next") if f in o]:
                 raise Violation("object fields are %s" % ",".join(o))
+            others = o.get("earlier", []) + ([o["next"]] if "next" in o else [])
+            if not 1 <= len(o.get("earlier", [o])) <= 8 or any(list(c) != ["bytes", "records", "sha256"] for c in others):
+                raise Violation("earlier or next of %s is malformed" % o["key"])
             by_day = "/hour=" not in o["key"]
             self.unit = None if self.align == "none" else UNITS["day" if by_day else "hour"]
             merged = m["layout"] == "merged"
@@ -350,22 +391,32 @@ class Queue:
                 data = f.read()
         except OSError as e:
             raise Violation("object %s: %s" % (o["key"], e.strerror))
-        if len(data) != o["bytes"]:
-            raise Violation("%s has %d bytes, the manifest says %d" % (o["key"], len(data), o["bytes"]))
-        if hashlib.sha256(data).hexdigest() != o["sha256"]:
+        sha256 = hashlib.sha256(data).hexdigest()
+        content = o["next"] if o.get("next", o)["sha256"] == sha256 != o["sha256"] else o
+        if content["sha256"] != sha256 and any(c["sha256"] == sha256 for c in o.get("earlier", [])):
+            raise Violation("%s has its content from before an erasure again" % o["key"])
+        if len(data) != content["bytes"]:
+            raise Violation("%s has %d bytes, the manifest says %d" % (o["key"], len(data), content["bytes"]))
+        if sha256 != content["sha256"]:
             raise Violation("sha256 of %s differs from the manifest" % o["key"])
-        if m["format"] == "parquet":
-            yield from self.parquet(m, o["key"], data)
-            return
+        rewritten = "earlier" in o or content is not o
+        recs = self.parquet(m, o["key"], data, rewritten) if m["format"] == "parquet" else self.lines(m, o["key"], data)
+        n = 0
+        for n, rec in enumerate(recs, 1):
+            yield rec
+        if n != content["records"]:
+            raise Violation("%s holds %d records, the manifest says %d" % (o["key"], n, content["records"]))
+
+    def lines(self, m, key, data):
         plain = plain_bytes(data, m["compression"])
         if plain and not plain.endswith(b"\n"):
-            raise Violation("%s does not end with a line break" % o["key"])
+            raise Violation("%s does not end with a line break" % key)
         for line in plain.split(b"\n")[:-1]:
             yield parse_line(line)
 
-    def parquet(self, m, key, data):
+    def parquet(self, m, key, data, rewritten):
         try:
-            for rec in parquetobject.records(data, m["compression"], m["tenant"], m["queue"], m.get("columns", [])):
+            for rec in parquetobject.records(data, m["compression"], m["tenant"], m["queue"], m.get("columns", []), rewritten):
                 if rec[4] is not None:
                     check_payload(rec[4])
                 yield rec[:4] + (Cell(rec[4]),)
@@ -383,7 +434,8 @@ class Queue:
         if not self.follows(m, partition, want, offset) and not (recreated and self.follows(m, partition, 0, offset)):
             raise Violation("%s: offset %d after %d: a record is missing or doubled" % (partition, offset, want - 1))
         self.next[partition] = (offset + 1, timestamp)
-        self.records.append(rec)
+        if rec[2] is not None:  # not erased
+            self.records.append(rec)
 
     def follows(self, m, partition, want, offset):
         """Whether lost ranges lead from want to offset, each beginning where the last one ends. Others may be of another incarnation."""

@@ -52,19 +52,21 @@ def typed_schema(kind):
     return "%s field_id=%%d %%s (Decimal(precision=%d, scale=%d))" % ("int32" if precision <= 9 else "int64", precision, scale)
 
 
-def records(data, compression, tenant, queue, typed=()):
-    """Yields (partition, offset, transaction id, timestamp, payload as text or None). typed is the manifest's columns."""
+def records(data, compression, tenant, queue, typed=(), rewritten=False):
+    """Yields (partition, offset, transaction id, timestamp, payload as text or None). typed is the manifest's columns.
+
+    If an erasure has rewritten the object, its row groups may end after any record."""
     import pyarrow as pa
     import pyarrow.parquet as pq
     try:
         # No threads: one that releases a Python buffer during the exit aborts the process (apache/arrow#34314).
         f = pq.ParquetFile(io.BytesIO(data), pre_buffer=False)
-        yield from checked(f, compression, tenant, queue, typed)
+        yield from checked(f, compression, tenant, queue, typed, rewritten)
     except (pa.ArrowException, OSError, OverflowError, UnicodeDecodeError) as e:
         raise FormatError("not a Parquet file: %s" % " ".join(str(e).split())[:300])
 
 
-def checked(f, compression, tenant, queue, typed):
+def checked(f, compression, tenant, queue, typed, rewritten):
     m = f.metadata
     if (m.created_by, m.format_version) != ("queen-s3", "1.0"):
         raise FormatError("created by %s, version %s" % (m.created_by, m.format_version))
@@ -91,7 +93,7 @@ def checked(f, compression, tenant, queue, typed):
     if m.num_rows != sum(sizes):
         raise FormatError("the footer counts %d rows" % m.num_rows)
     weights = [append for _, append in appends]
-    if sizes != group_sizes(weights) and sizes != old_group_sizes(weights, len(typed)):
+    if not rewritten and sizes != group_sizes(weights) and sizes != old_group_sizes(weights, len(typed)):
         raise FormatError("the row groups have %s rows, not %s" % (sizes, group_sizes(weights)))
     if named != (0 if odd else m.num_row_groups):
         raise FormatError("%d of %d row groups have statistics of the partition" % (named, m.num_row_groups))

@@ -87,6 +87,46 @@ def check_losses(layout):
     return bad
 
 
+# Erasures in a window with the offsets 0 to 3: whether the lake is good, the erased ranges, the offsets in the content that the
+# manifest calls current, and those in the bucket.
+ERASURES = {
+    "finished": (True, [(0, 0), (2, 2)], [1, 3], [1, 3]),
+    "all erased": (True, [(0, 3)], [], []),
+    "only marked": (True, [(3, 3)], [0, 1, 2, 3], [0, 1, 2, 3]),
+    "late upload": (False, [(3, 3)], [0, 1, 2], [0, 1, 2, 3]),
+    "unexplained hole": (False, [(1, 1)], [0, 3], [0, 3]),
+    "another record gone": (False, [(1, 1)], [0, 1, 3], [0, 1, 3]),
+    "never there": (False, [(4, 4)], [0, 1, 2], [0, 1, 2]),
+    "adjoining ranges": (False, [(1, 1), (2, 2)], [0, 3], [0, 3]),
+}
+
+
+def erase(lake, ranges, current, stored):
+    m = lake.manifest(1)
+    o, lines = m["objects"][0], lake.lines(m)
+    current_data, stored_data = (corrupt.zstd(b"".join(lines[i] + b"\n" for i in offsets)) for offsets in (current, stored))
+    if len(current) < len(lines):
+        o["earlier"] = [{f: o[f] for f in ("bytes", "records", "sha256")}]
+        o.update(bytes=len(current_data), records=len(current), sha256=hashlib.sha256(current_data).hexdigest())
+    corrupt.write(lake.path(o["key"]), stored_data)
+    m["erased"] = [{"partition": "p", "ts": BASE, "from": first, "to": last} for first, last in ranges]
+    lake.write_manifest(1, {f: m[f] for f in check.FIELDS if f in m})
+
+
+def check_erasures(layout):
+    """Returns for how many of ERASURES check.py is wrong."""
+    bad = 0
+    for name, (good, *erasure) in ERASURES.items():
+        with tempfile.TemporaryDirectory() as root:
+            make(root, layout, [(BASE + i, BASE + i + 1, [line("p", 4 * i + n, BASE + i, "1") for n in range(4)], []) for i in (0, 1)])
+            erase(corrupt.Lake(root), *erasure)
+            code, out = run(root)
+        wrong = good == bool(code)
+        print("%-4s %-13s %-22s %s" % ("FAIL" if wrong else "ok", layout, name, out.split("\n")[0][-140:]))
+        bad += wrong
+    return bad
+
+
 # A type, the JSON of a field, and its cell.
 ZEROS = "0" * 2**20
 CELLS = [
@@ -156,8 +196,8 @@ def run(root):
 def main():
     bad, n = check_cells() + check_wrong_cells(), len(CELLS) + len(WRONG_CELLS)
     for layout, kinds in (("merged", corrupt.KINDS), ("per-partition", corrupt.SPREAD)):
-        n += len(LOSSES)
-        bad += check_losses(layout)
+        n += len(LOSSES) + len(ERASURES)
+        bad += check_losses(layout) + check_erasures(layout)
         with tempfile.TemporaryDirectory() as top:
             good = os.path.join(top, "good")
             make(good, layout)

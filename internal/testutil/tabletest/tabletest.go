@@ -10,9 +10,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -62,6 +64,9 @@ type Head struct {
 // property queen.k. A window must be left out if it is not Parquet, if it spans two days, or if its
 // day was dropped. A compacted file counts as the objects that it replaces. If a snapshot lists
 // files as deleted, they must be exactly those files of its parent that it no longer has.
+//
+// A snapshot may be from before or after an erasure. So it may list an object with any content that the manifest
+// names, may count the erased records or not, and may leave out an object whose records are all erased.
 func Check(b Bucket) (map[string]Head, error) {
 	c := newChecker(b)
 	heads := map[string]Head{}
@@ -119,10 +124,50 @@ type window struct {
 	Records      int64
 	MinTS, MaxTS int64
 	Columns      []column
-	Objects      []struct {
-		Key            string
-		Bytes, Records int64
+	Objects      []windowObject
+	Erased       []record.Run
+}
+
+type content struct{ Bytes, Records int64 }
+
+type windowObject struct {
+	content
+	Key       string
+	Partition *string
+	Earlier   []content
+	Next      *content
+}
+
+// original is what a window says about one of its data objects.
+type original struct {
+	day             string
+	contents        []content
+	live, committed int64 // the records without and with the erased ones
+}
+
+// originals returns the objects of a window that were committed with records, by key.
+func (w *window) originals() map[string]original {
+	erased := map[string]int64{} // by partition
+	for _, run := range w.Erased {
+		erased[run.Partition] += run.To - run.From + 1
 	}
+
+	originals := map[string]original{}
+	for _, o := range w.Objects {
+		contents := append(slices.Clone(o.Earlier), o.content)
+		if o.Next != nil {
+			contents = append(contents, *o.Next)
+		}
+		committed := contents[0].Records
+		live := committed - record.Runs(w.Erased).Records()
+		if o.Partition != nil {
+			live = committed - erased[*o.Partition]
+		}
+		if committed > 0 {
+			originals[o.Key] = original{day: date(w.MinTS), contents: contents, live: live, committed: committed}
+		}
+	}
+	return originals
 }
 
 // These schemas have only the fields that the checks read.
@@ -153,7 +198,7 @@ type entry struct {
 	} `avro:"data_file"`
 }
 
-// object is what both a table and a window say about a data object.
+// object is what a table says about a data file.
 type object struct {
 	day            string
 	bytes, records int64
@@ -205,10 +250,12 @@ func (s snapshot) number(name string) int64 {
 }
 
 func (c checker) checkSnapshot(s snapshot, windows string) error {
-	want := map[string]object{}
+	want := map[string]original{}
 	counts := map[string]int64{
 		"total-records": 0, "queen.excluded-records": 0, "queen.dropped-records": 0, "queen.missing-windows": 0,
 	}
+
+	erased := map[string]int64{} // by how much each count may be lower
 
 	var leading int64 // windows before the first manifest
 	for k := range s.number("queen.k") {
@@ -221,27 +268,26 @@ func (c checker) checkSnapshot(s snapshot, windows string) error {
 			}
 		case w.Format != "parquet" || date(w.MinTS) != date(w.MaxTS):
 			counts["queen.excluded-records"] += w.Records
+			erased["queen.excluded-records"] += record.Runs(w.Erased).Records()
 		case date(w.MinTS) < s.Summary["queen.dropped-before"]:
 			counts["queen.dropped-records"] += w.Records
+			erased["queen.dropped-records"] += record.Runs(w.Erased).Records()
 		default:
-			counts["total-records"] += w.Records
-			for _, o := range w.Objects {
-				if o.Records > 0 {
-					want[o.Key] = object{day: date(w.MinTS), bytes: o.Bytes, records: o.Records}
-				}
-			}
+			maps.Copy(want, w.originals())
 		}
 	}
 
-	if err := c.checkObjects(s.List, want); err != nil {
+	records, err := c.checkObjects(s.List, want)
+	if err != nil {
 		return err
 	}
+	counts["total-records"] = records
 
 	// Windows that were replaced by mirroring the queue again do not count as missing.
 	replaced := counts["queen.missing-windows"] - s.number("queen.missing-windows")
 	counts["queen.missing-windows"] -= min(max(replaced, 0), leading)
 	for name := range counts {
-		if s.number(name) != counts[name] {
+		if n := s.number(name); n > counts[name] || n < counts[name]-erased[name] {
 			return fmt.Errorf("%s is %d, want %d", name, s.number(name), counts[name])
 		}
 	}
@@ -312,41 +358,48 @@ func (c checker) checkDeleted(s, parent snapshot) error {
 }
 
 // checkObjects compares the objects of a manifest list with want, and removes each matching object
-// from want.
-func (c checker) checkObjects(list string, want map[string]object) error {
+// from want. It returns the number of listed records.
+func (c checker) checkObjects(list string, want map[string]original) (records int64, _ error) {
 	live, _, err := c.readEntries(list)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	for _, e := range live {
 		key := keyOf(e.File.Path)
 		got := object{day: date(e.File.Partition.Day.UnixMicro()), bytes: e.File.Bytes, records: e.File.Records}
+		records += got.records
 		if path.Ext(key) == ".pq" && e.Status <= 1 {
 			if err := c.checkCompacted(key, got, want); err != nil {
-				return fmt.Errorf("compacted file %s: %w", key, err)
+				return 0, fmt.Errorf("compacted file %s: %w", key, err)
 			}
 			continue
 		}
 
-		if got != want[key] || e.Status > 1 {
-			return fmt.Errorf("%s is listed twice, is in no such window, or is not %+v", key, got)
+		isNamed := slices.Contains(want[key].contents, content{Bytes: got.bytes, Records: got.records})
+		if !isNamed || got.day != want[key].day || e.Status > 1 {
+			return 0, fmt.Errorf("%s is listed twice, is in no such window, or is not %+v", key, got)
 		}
 		delete(want, key)
 	}
 
-	for key := range want {
-		return fmt.Errorf("%s is not listed", key)
+	for key, o := range want {
+		if o.live > 0 {
+			return 0, fmt.Errorf("%s is not listed", key)
+		}
 	}
-	return nil
+	return records, nil
 }
 
 // checkCompacted compares a compacted file with the JSON file beside it, and removes the objects
 // that it replaces from want. It does not read the records; audit.Verify does.
-func (c checker) checkCompacted(key string, got object, want map[string]object) error {
+func (c checker) checkCompacted(key string, got object, want map[string]original) error {
 	var manifest struct {
 		SHA256   string
-		Replaces []struct{ Key string }
+		Replaces []struct {
+			Key     string
+			Records int64
+		}
 	}
 	text, _ := c.bucket.Object(strings.TrimSuffix(key, ".pq") + ".json")
 	if err := json.Unmarshal(text, &manifest); err != nil {
@@ -360,12 +413,15 @@ func (c checker) checkCompacted(key string, got object, want map[string]object) 
 
 	var records int64
 	for _, o := range manifest.Replaces {
-		original := o.Key
-		if want[original].day != got.day {
-			return fmt.Errorf("%s is listed twice, is in no such window, or is not of %s", original, got.day)
+		w := want[o.Key]
+		if w.day != got.day {
+			return fmt.Errorf("%s is listed twice, is in no such window, or is not of %s", o.Key, got.day)
 		}
-		records += want[original].records
-		delete(want, original)
+		if o.Records < w.live || o.Records > w.committed {
+			return fmt.Errorf("has %d records of %s, which has %d of %d", o.Records, o.Key, w.live, w.committed)
+		}
+		records += o.Records
+		delete(want, o.Key)
 	}
 	if records != got.records {
 		return fmt.Errorf("has %d records, its originals have %d", got.records, records)
