@@ -126,7 +126,7 @@ func TestUnknownManifestFieldsAreIgnored(t *testing.T) {
 		}
 	}
 	long := `{"long":[` + strings.Repeat(`"partition",`, maxValueBytes/4) + `0],` + good[1:]
-	if _, err := newManifestParser(strings.NewReader(long)).manifest(func(Object) {}, func(LostRange) {}); err != nil {
+	if _, err := ParseManifest([]byte(long)); err != nil {
 		t.Error(err)
 	}
 }
@@ -209,7 +209,7 @@ func TestLongManifestIsRead(t *testing.T) {
 			t.Fatalf("object %d is %+v", n, o)
 		}
 		n++
-	}, func(LostRange) {})
+	}, func(LostRange) {}, nil)
 	if err != nil || n != len(m.Objects) || got.Objects != nil || got.Writer != m.Writer {
 		t.Error(n, got, err)
 	}

@@ -40,7 +40,7 @@ func TestManifestIsReadInPages(t *testing.T) {
 		for len(m.Objects) < objects {
 			m.Objects = append(m.Objects, object(len(m.Objects)))
 		}
-		server.Put(lake.manifestKey(1), m.Append(nil))
+		server.Put(lake.ManifestKey(1), m.Append(nil))
 
 		r, err := lake.OpenManifest(t.Context(), 1)
 		if err != nil || len(r.Objects) != min(objects, perPage) || r.Records != 7 || *r.MaxTS != 2 {
@@ -61,7 +61,7 @@ func TestManifestIsReadInPages(t *testing.T) {
 
 	// A manifest that is cut off right after an object must be an error, and not a shorter list.
 	r, _ := lake.OpenManifest(t.Context(), 1)
-	server.Put(lake.manifestKey(1), m.Objects[perPage].append(m.Append(nil)[:r.PageBytes], false))
+	server.Put(lake.ManifestKey(1), m.Objects[perPage].append(m.Append(nil)[:r.PageBytes], false))
 	for _, err = range r.All(t.Context()) {
 	}
 	if _, openErr := lake.OpenManifest(t.Context(), 1); err == nil || openErr == nil {

@@ -392,7 +392,7 @@ func TestMemoryOfACompactedFile(t *testing.T) {
 		groups                 int
 		partition, txID, value int // sizes in bytes
 	}{
-		{name: "largest records", groups: 5, partition: 1, value: maxCompactedRowWeight - 100},
+		{name: "largest records", groups: 5, partition: 1, value: MaxCompactedRowWeight - 100},
 		{name: "long names and ids", groups: 2, partition: 200, txID: 200, value: 1},
 		{name: "many rows", groups: 2, partition: 4, value: 1},
 	} {

@@ -279,6 +279,22 @@ func TestDropFinishesARebuild(t *testing.T) {
 	}
 }
 
+func TestDropLeavesARebuildToTheOwnerDuringAnErasure(t *testing.T) {
+	f := newFixture(t)
+	f.addDays(3)
+	f.removeFiles("m-")
+	p := f.publisher()
+	p.Erasing = func() uint64 { return 1 }
+	if _, err := p.DropDays(t.Context(), "2026-01-03", false); err == nil || f.entry().Published.K > 0 {
+		t.Errorf("%v, %+v", err, f.entry())
+	}
+
+	f.publish()
+	if entry := f.entry(); entry.Published.Records != 10 {
+		t.Errorf("the owner has not dropped the days: %+v", entry)
+	}
+}
+
 func TestForeignVersionStopsPublishing(t *testing.T) {
 	f := newFixture(t)
 	f.addDays(1)

@@ -43,8 +43,46 @@ const majority = "majority"
 // leadership stands for the rules by which a leader with broken links gives way.
 const leadership = "leadership"
 
+// erasure stands for the rules that an erasure changes no other record, never replaces an object with a bad one, and
+// is not undone.
+const erasure = "erasure"
+
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
+	{
+		invariant: erasure, description: "an erasure also removes a record that is not named",
+		file: "internal/sink/erase/window.go", from: "m.Erased = m.Erased.Union(records)",
+		to:  "m.Erased = m.Erased.Union(records).Union(record.Runs{{Partition: \"a\", TS: *m.MinTS, From: 2, To: 2}})",
+		pkg: "internal/node", test: "TestErasureRemovesOnlyTheNamedRecords/parquet", wantMessage: "the record a3 has changed",
+	},
+	{
+		invariant: erasure, description: "an object is overwritten although a new table lists it again",
+		file: "internal/sinkstate/table.go", from: "t.Erasure = TableErasure{}", to: "",
+		pkg: "internal/node", test: "TestErasureGoesOnPastAFileThatItCannotChange", wantMessage: "the table lists",
+	},
+	{
+		invariant: erasure, description: "a download is rewritten without a check of its hash",
+		file: "internal/sink/erase/file.go", from: "return c.SHA256 == hash", to: `return hash != ""`,
+		pkg: "internal/node", test: "TestRefusedErasureChangesNothing", wantMessage: "it is damaged",
+	},
+	{
+		invariant: erasure, description: "an object is replaced before its manifest names the new hash",
+		file: "internal/sink/erase/window.go", from: "if err := m.save(ctx); err != nil || !slices",
+		to:  "if !slices",
+		pkg: "internal/node", test: "TestErasureFinishesAfterACrashAtAnyWrite/lost_response",
+		wantMessage: "the manifest does not name the hash",
+	},
+	{
+		invariant: erasure, description: "an object is replaced while its first upload may still arrive",
+		file: "internal/sink/erase/file.go", from: "Remaining(key); delay > 0", to: "Remaining(key); false",
+		pkg: "internal/node", test: "TestErasureWaitsForALateUpload", wantMessage: "the erased record a1 is still in",
+	},
+	{
+		invariant: erasure, description: "a redo uploads an erased window again",
+		file: "upload/find.go", from: "if !isErased && (", to: "if _ = isErased; (",
+		pkg: "internal/node", test: "TestRedoAfterARestoreBringsNoErasedRecordBack",
+		wantMessage: "the erased record a1 is still in",
+	},
 	{
 		invariant: kafka, description: "a batch is stored whatever its producer has stored before",
 		file: "broker/state/producers.go", from: "case !recent.Accepts(a):", to: "case false:",

@@ -155,7 +155,7 @@ func (e *Eraser) Step(ctx context.Context) (delay time.Duration, version uint64,
 		err = cmp.Or(err, e.save(ctx))
 	}
 	if errors.Is(err, errChanged) {
-		return 0, 0, nil
+		return firstRetry, 0, nil
 	}
 	return delay, s.version, err
 }

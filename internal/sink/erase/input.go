@@ -67,7 +67,7 @@ func encodeInput(named record.Runs) (in input, _ error) {
 	_ = w.Close()
 	if packed.Len() > maxPieces*pieceBytes {
 		return in, sinkstate.Refusef("the names of the records take %d MB even when compressed, and the limit is "+
-			"%d MB: erase them in several parts", packed.Len()/1e6, maxPieces*pieceBytes/1e6)
+			"%d MB: erase them in several parts", packed.Len()/1_000_000, maxPieces*pieceBytes/1_000_000)
 	}
 
 	sum := sha256.Sum256(plain)

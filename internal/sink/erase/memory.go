@@ -11,7 +11,7 @@ const (
 	// manifestRoom is the memory for the manifests that are worked on at once. A larger manifest is alone.
 	manifestRoom = 8 << 20
 	// manifestExpansion is the memory of a manifest that is being changed, in multiples of its text.
-	manifestExpansion = 5
+	manifestExpansion = 4
 	// transferMemory covers one large upload, and the small ones beside it.
 	transferMemory = upload.SidecarMemory + maxTransfers*stages.ChunkBytes
 	// inputCopies is how often the named records may be in memory, for example as the set of those that were found.
@@ -59,18 +59,16 @@ func (e *Eraser) need(part *int64, bytes int64) error {
 	return e.permit.Grow(e.memory.total())
 }
 
-// manifestMemory returns the memory for changing the manifest of a window.
-func (e *Eraser) manifestMemory(w window) int64 { return manifestExpansion * e.maxManifestBytes(w) }
-
-// maxManifestBytes returns how long the manifest of a window can become.
-func (e *Eraser) maxManifestBytes(w window) int64 {
+// manifestMemory returns the memory for changing the manifest of a window, which grows by its erased records and by
+// another content for each object.
+func (e *Eraser) manifestMemory(w window) int64 {
 	const (
-		runBytes     = 100 // without the name of the partition, whose bytes take up to six each
+		runBytes     = 100 // without the name of the partition
 		contentBytes = 150
 	)
-	bytes := w.manifestBytes + contentBytes
+	bytes := w.manifestBytes + w.objects*contentBytes
 	for _, r := range e.recordsOf(w) {
-		bytes += runBytes + 6*int64(len(r.Partition))
+		bytes += runBytes + 2*int64(len(r.Partition))
 	}
-	return bytes + w.objects*contentBytes
+	return manifestExpansion * bytes
 }

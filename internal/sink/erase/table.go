@@ -3,7 +3,6 @@ package erase
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"queen/encode/parquet"
@@ -50,7 +49,7 @@ func (e *Eraser) eraseFromTable(ctx context.Context) error {
 		Through: s.Through,
 		From:    s.First,
 		Before:  s.Last + 1,
-		MayHave: func(source iceberg.Source) bool { return len(e.recordsIn(source)) > 0 },
+		MayHave: e.newFileFilter(),
 		Affects: func(ts record.Micros) bool {
 			windows := e.windowsFrom(ts)
 			return len(windows) > 0 && windows[0].start <= ts
@@ -73,16 +72,24 @@ func (e *Eraser) eraseFromTable(ctx context.Context) error {
 	}
 }
 
-// recordsIn returns the records that must leave the table, and that a file may have.
-func (e *Eraser) recordsIn(source iceberg.Source) record.Runs {
-	records := e.recordsBetween(source.MinTS, source.MaxTS+1)
-	if source.Partition == nil {
-		return records
+// newFileFilter returns a function that reports whether a file of the table may have a record that must leave it.
+func (e *Eraser) newFileFilter() func(iceberg.Source) bool {
+	var window record.Micros // the objects of a window follow each other
+	var partitions map[string]bool
+	return func(source iceberg.Source) bool {
+		if source.Partition == nil {
+			return len(e.recordsBetween(source.MinTS, source.MaxTS+1)) > 0
+		}
+
+		if source.MinTS != window {
+			window = source.MinTS
+			partitions = map[string]bool{}
+			for _, r := range e.recordsBetween(source.MinTS, source.MaxTS+1) {
+				partitions[r.Partition] = true
+			}
+		}
+		return partitions[*source.Partition]
 	}
-	if i := slices.IndexFunc(records, func(r record.Run) bool { return r.Partition == *source.Partition }); i >= 0 {
-		return records[i:]
-	}
-	return nil
 }
 
 // awaitReaders fails while a reader may still be sent to a version before this one, which lists the objects.
@@ -169,7 +176,7 @@ func (m merger) addSource(
 	ctx context.Context, c *parquetCopy, source *iceberg.Source, objects *windowObjects,
 ) (isMerged bool, err error) {
 	var in *file
-	erased := m.recordsIn(*source)
+	erased := m.recordsBetween(source.MinTS, source.MaxTS+1)
 	if source.IsCompacted() {
 		in, err = m.downloadCompacted(ctx, *source)
 	} else {

@@ -22,7 +22,12 @@ type target struct {
 // targetsOf returns the objects of a window to which some of the records belong, and the objects that are being
 // replaced.
 func targetsOf(m *upload.Manifest, records record.Runs) (targets []target) {
-	byPartition, erasedByPartition := records.ByPartition(), m.Erased.ByPartition()
+	var byPartition, erasedByPartition map[string]record.Runs
+	if m.Layout != "merged" {
+		byPartition = records.ByPartition()
+		erasedByPartition = m.Erased.ByPartition()
+	}
+
 	for i := range m.Objects {
 		t := target{Object: &m.Objects[i], runs: records, erased: m.Erased}
 		if t.Range != nil {
@@ -39,7 +44,7 @@ func targetsOf(m *upload.Manifest, records record.Runs) (targets []target) {
 
 // readManifest returns the manifest of a window, or nil if it has expired.
 func (e *Eraser) readManifest(ctx context.Context, w window) (*upload.Manifest, error) {
-	m, err := e.env.Windows.ReadManifest(ctx, w.k, e.maxManifestBytes(w))
+	m, err := e.env.Windows.ReadManifest(ctx, w.k, e.manifestMemory(w))
 	return m, blame(e.env.Windows.ManifestKey(w.k), err)
 }
 

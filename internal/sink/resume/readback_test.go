@@ -20,7 +20,7 @@ func TestScanOfAnEndlessObjectEndsWithTheTimeLimit(t *testing.T) {
 		line := `{"partition":"p","offset":0,"transactionId":"t","ts":"2026-10-03T06:00:00.000000Z","payload":"`
 		err := c.limitReadback(func(ctx context.Context) error {
 			object := io.MultiReader(strings.NewReader(line), slowZeros{})
-			return scanJSONL(ctx, object, "none", func(int64, record.Micros) {})
+			return scanJSONL(ctx, object, "none", func(string, record.Micros, int64) {})
 		})
 		if err != errReadbackTimeout {
 			t.Error(err)

@@ -74,9 +74,11 @@ func (s *Set) ErasingQueues(ctx context.Context) (queues []string, _ error) {
 
 // erasureSchedule says when the erasure in an entry gets its next slice.
 type erasureSchedule struct {
-	version uint64 // of the entry
-	queue   string // "" if the erasure needs no owner
-	next    time.Time
+	parsed uint64 // the version of the entry that queue comes from
+	queue  string // "" if the erasure needs no owner
+	// next applies only while the entry has the version at which the last slice has left it.
+	next time.Time
+	left uint64
 }
 
 // eraseLoop works on the erasures of the queues that this node owns, until ctx ends.
@@ -87,17 +89,18 @@ func (s *Set) eraseLoop(ctx context.Context) {
 		entries, _ := s.env.Applied.Prefix(ctx, sinkstate.ErasurePrefix) // the next poll sees the same entries
 		for _, entry := range entries {
 			schedule := schedules[entry.Key]
-			if schedule.version != entry.Version {
-				schedule = erasureSchedule{version: entry.Version}
+			if schedule.parsed != entry.Version {
+				schedule.parsed = entry.Version
+				schedule.queue = ""
 				if e, _ := sinkstate.ParseErasure(entry.Value); s.owns(e) {
 					schedule.queue = e.Queue
 				}
 			}
 
-			t := s.get(schedule.queue)
-			if t != nil && t.mayErase() && !s.env.Now().Before(schedule.next) && ctx.Err() == nil {
+			isDue := entry.Version > schedule.left || !s.env.Now().Before(schedule.next)
+			if t := s.get(schedule.queue); t != nil && isDue && t.mayErase() && ctx.Err() == nil {
 				delay, version := t.stepErasure(ctx)
-				schedule.version = max(version, entry.Version)
+				schedule.left = max(version, entry.Version)
 				schedule.next = s.env.Now().Add(delay)
 				hasWorked = hasWorked || delay == 0
 			}

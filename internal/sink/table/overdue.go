@@ -3,6 +3,7 @@ package table
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -76,9 +77,9 @@ func (c *gcChecker) checkTable(ctx context.Context, p *iceberg.Publisher, o iceb
 // maxSearchedWindows limits the manifests that findRewritten reads.
 const maxSearchedWindows = 8
 
-// findRewritten returns the key of an object of a day before a date, in a window that an erasure has rewritten, or "".
-// A lifecycle rule counts from that new upload, so gc has to delete the object. Once the rule has deleted the other
-// objects of those days, it is among the queue's first keys.
+// findRewritten returns the key of an object of a day before a date that an erasure has rewritten, or "". A lifecycle
+// rule counts from that new upload, so gc has to delete the object. Once the rule has deleted the other objects of
+// those days, it is among the queue's first keys.
 func (c *gcChecker) findRewritten(ctx context.Context, queue, date string) (string, error) {
 	if e, err := c.findErasure(ctx, queue); e.Generation == 0 {
 		return "", err
@@ -86,20 +87,36 @@ func (c *gcChecker) findRewritten(ctx context.Context, queue, date string) (stri
 
 	lake := c.lake(c.env.Client, queue)
 	root := sinkapi.DataRoot(lake.Prefix, lake.Identity.Tenant, queue)
-	windows := map[uint64]bool{}
-	searched := 0
+	stored := map[string]bool{}
+	var windows []uint64
 	for object, err := range lake.Client.ListPaged(ctx, root, "", tablePageSize) {
-		searched++
-		if err != nil || strings.TrimPrefix(object.Key, root+"dt=") >= date || searched > tablePageSize {
+		if err != nil {
 			return "", err
 		}
-
-		k := upload.WindowOf(object.Key)
-		if windows[k] || len(windows) == maxSearchedWindows {
-			continue
+		if strings.TrimPrefix(object.Key, root+"dt=") >= date || len(stored) == tablePageSize {
+			break
 		}
-		windows[k] = true
-		if m, err := lake.OpenManifest(ctx, k); err != nil || (m != nil && m.Rewritten) {
+		stored[object.Key] = true
+		windows = append(windows, upload.WindowOf(object.Key))
+	}
+
+	windows = slices.Compact(windows)
+	for _, k := range windows[:min(len(windows), maxSearchedWindows)] {
+		if key, err := firstRewritten(ctx, lake, k, stored); key != "" || err != nil {
+			return key, err
+		}
+	}
+	return "", nil
+}
+
+// firstRewritten returns the first of some keys that is a rewritten object of window k, or "".
+func firstRewritten(ctx context.Context, lake upload.Lake, k uint64, keys map[string]bool) (string, error) {
+	m, err := lake.OpenManifest(ctx, k)
+	if m == nil || !m.Rewritten {
+		return "", err
+	}
+	for object, err := range m.All(ctx) {
+		if err != nil || (len(object.Earlier) > 0 && keys[object.Key]) {
 			return object.Key, err
 		}
 	}

@@ -33,7 +33,7 @@ var (
 		"if this repeats, raise QUEEN_S3_MEMORY_MB")
 	errCompactionSlow = fmt.Errorf("cancelled after %v without progress: check the bucket and the load of this node",
 		compactionTimeout)
-	errNotWanted = errors.New("the compaction is no longer wanted")
+	errNotWanted = errors.New("cancelled because it is no longer wanted on this node")
 )
 
 // permit is what one compaction, or one slice of an erasure, may use of its node.
