@@ -1,13 +1,11 @@
 package lake
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"queen/internal/sinkstate"
@@ -16,30 +14,36 @@ import (
 // This file finds the objects that an erasure has rewritten, on the days that a table has dropped. A lifecycle rule
 // counts from the upload, so it would keep those objects longer than the rest of their day.
 //
-// Only its manifest says that an object was rewritten, and a day has hundreds of manifests. So GC reads them only:
-//   - while the table has the snapshot of an erasure; or
-//   - if the youngest object of the day was uploaded late, and its manifest says that it was rewritten.
+// Only its manifest says that an object was rewritten, and a day has hundreds of manifests. So GC reads them all only
+// if the table still has the snapshot of an erasure, or if one of these samples was rewritten:
+//   - the youngest object of each day, if it was uploaded late;
+//   - the objects of the first windows, which the sink checks for its warning about an overdue GC.
 //
-// On any other day, a lifecycle rule deletes the rewritten objects about when it deletes the others.
+// If GC misses a rewritten object, a lifecycle rule deletes that object about when it deletes the rest of its day.
 
-// lateUpload is how long after the end of its window an object may be uploaded without being checked.
-const lateUpload = time.Hour
+const (
+	// lateUpload is the time after the end of its window from which an upload counts as late.
+	lateUpload = time.Hour
+	// sampledWindows is how many of the first windows are samples.
+	sampledWindows = 8
+)
 
 // rewrittenFinder finds the rewritten objects of the queue of one table.
 type rewrittenFinder struct {
 	*Reader
 	queue         *QueueKeys
 	droppedBefore string // a date
-	hasErasure    bool   // the table has the snapshot of an erasure
+	hasErasure    bool   // the queue is known to have had an erasure
+	hasLateUpload bool
 }
 
-// rewrittenObjects returns the rewritten objects of the days before a date, oldest first.
+// rewrittenObjects returns the rewritten objects of the days before a date.
 func (r TableReader) rewrittenObjects(ctx context.Context, o Options, droppedBefore string) ([]Object, error) {
 	m, err := r.ReadMetadata(ctx, r.NewestVersion())
 	if err != nil {
 		return nil, err
 	}
-	f := rewrittenFinder{
+	f := &rewrittenFinder{
 		Reader:        NewReader(r.Store, o),
 		queue:         &QueueKeys{Tenant: r.Tenant, Queue: m.Properties["queen.queue"]},
 		droppedBefore: droppedBefore,
@@ -58,48 +62,61 @@ func (r TableReader) rewrittenObjects(ctx context.Context, o Options, droppedBef
 	if f.hasErasure {
 		return nil, err
 	}
-	o.Warnf(f.queue.String(), "%v. If you have never erased records of this queue, you can ignore this", err)
+	if f.hasLateUpload {
+		o.Warnf(f.queue.String(), "%v. If you have never erased records of this queue, you can ignore this", err)
+	}
 	return nil, nil
 }
 
-func (f rewrittenFinder) find(ctx context.Context) (rewritten []Object, _ error) {
-	days, err := f.listDroppedDays(ctx)
+func (f *rewrittenFinder) find(ctx context.Context) ([]Object, error) {
+	objects, err := f.listDroppedDays(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, objects := range days {
-		if !f.hasErasure {
-			youngest := slices.MaxFunc(objects, compareAge)
-			if youngest.Modified.Sub(f.options.ParseKey(youngest.Key).End.Time()) <= lateUpload {
-				continue
-			}
-			found, err := f.filter(ctx, []Object{youngest})
-			if err != nil {
-				return nil, err
-			}
-			if len(found) == 0 {
-				continue
-			}
-		}
-
-		found, err := f.filter(ctx, objects)
-		if err != nil {
+	if !f.hasErasure {
+		found, err := f.filter(ctx, f.sample(objects))
+		if len(found) == 0 {
 			return nil, err
 		}
-		rewritten = append(rewritten, found...)
+		f.hasErasure = true
 	}
-	slices.SortFunc(rewritten, compareAge)
-	return rewritten, nil
+	return f.filter(ctx, objects)
 }
 
-func compareAge(a, b Object) int {
-	return cmp.Or(a.Modified.Compare(b.Modified), strings.Compare(a.Key, b.Key))
+// sample returns the objects that show whether an erasure has rewritten any, and sets f.hasLateUpload.
+func (f *rewrittenFinder) sample(objects []Object) (samples []Object) {
+	windows := map[uint64]bool{}
+	for _, o := range objects {
+		windows[f.options.ParseKey(o.Key).K] = true
+		if len(windows) > sampledWindows {
+			break
+		}
+		samples = append(samples, o)
+	}
+
+	for _, o := range youngestByDay(f.options, objects) {
+		if o.Modified.Sub(f.options.ParseKey(o.Key).End.Time()) > lateUpload {
+			f.hasLateUpload = true
+			samples = append(samples, o)
+		}
+	}
+	return samples
 }
 
-// listDroppedDays returns the data objects of each dropped day that still has any.
-func (f rewrittenFinder) listDroppedDays(ctx context.Context) (map[string][]Object, error) {
-	days := map[string][]Object{}
+func youngestByDay(o Options, objects []Object) map[string]Object {
+	youngest := map[string]Object{}
+	for _, object := range objects {
+		day := o.ParseKey(object.Key).date()
+		if !object.Modified.Before(youngest[day].Modified) {
+			youngest[day] = object
+		}
+	}
+	return youngest
+}
+
+// listDroppedDays returns the data objects of the dropped days.
+func (f *rewrittenFinder) listDroppedDays(ctx context.Context) (objects []Object, _ error) {
 	for object, err := range f.Store.List(ctx, f.options.Prefix+"/"+f.queue.String()+"/dt=") {
 		if err != nil {
 			return nil, err
@@ -109,19 +126,18 @@ func (f rewrittenFinder) listDroppedDays(ctx context.Context) (map[string][]Obje
 			continue
 		}
 
-		day := key.date()
-		if day >= f.droppedBefore {
+		if key.date() >= f.droppedBefore {
 			break
 		}
 		if key.End <= startOfDay(f.droppedBefore) { // a window without alignment may reach into a day that stays
-			days[day] = append(days[day], object)
+			objects = append(objects, object)
 		}
 	}
-	return days, nil
+	return objects, nil
 }
 
 // filter returns those objects that their manifests call rewritten. It leaves an object without a valid manifest alone.
-func (f rewrittenFinder) filter(ctx context.Context, objects []Object) (rewritten []Object, _ error) {
+func (f *rewrittenFinder) filter(ctx context.Context, objects []Object) (rewritten []Object, _ error) {
 	const usualSize = 64 << 10 // the manifests' sizes are unknown
 	manifests := map[uint64]Object{}
 	listed := map[string]Object{}
@@ -153,12 +169,10 @@ func (f rewrittenFinder) filter(ctx context.Context, objects []Object) (rewritte
 // deleteRewritten removes the result of rewrittenObjects. The youngest object of each day goes last, because
 // the next run finds the others by that object.
 func deleteRewritten(ctx context.Context, o Options, objects []Object, remove deleteFunc) error {
-	youngest := map[string]Object{}
-	dayOf := func(object Object) string { return o.ParseKey(object.Key).date() }
-	for _, object := range objects {
-		youngest[dayOf(object)] = object
-	}
-	others := slices.DeleteFunc(slices.Clone(objects), func(x Object) bool { return youngest[dayOf(x)].Key == x.Key })
+	youngest := youngestByDay(o, objects)
+	others := slices.DeleteFunc(slices.Clone(objects), func(object Object) bool {
+		return youngest[o.ParseKey(object.Key).date()].Key == object.Key
+	})
 
 	err := deleteInOrder(ctx, remove, others, slices.Collect(maps.Values(youngest)))
 	if IsAccessDenied(err) {
