@@ -31,8 +31,8 @@ func (r *Reader) History(q *QueueConfig) (h sinkstate.HistoryQueue, ok bool, _ e
 			continue
 		}
 
-		var erasure struct{ Generation int64 } // a part of sinkstate.Erasure
-		if err := r.sinkReader(q.Tenant).getJSON(sinkstate.ErasureKey(q.Name), &erasure); err != nil {
+		erasure, err := r.sinkReader(q.Tenant).readErasure(q.Name)
+		if err != nil {
 			return h, false, err
 		}
 
