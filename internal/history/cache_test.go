@@ -142,3 +142,37 @@ func TestLargeWindowIsNotReadFarAhead(t *testing.T) {
 		mustLoad(t, c, 1, 10, func() {})
 	})
 }
+
+func TestErasureDropsTheWindowsOfItsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCache(t, math.MaxInt32)
+		release := make(chan struct{})
+		get := func(queue record.QueueID, k uint64, when need) error {
+			load := func(context.Context, func(int64) error) (value, error) {
+				if k == 2 {
+					<-release
+				}
+				return value{table: new(table)}, nil
+			}
+			_, err := c.get("orders", key{queue: queue, kind: windowKind, k: k}, when, load)
+			synctest.Wait()
+			return err
+		}
+		_, _, _ = get(1, 1, now), get(1, 2, now), get(2, 1, now)
+
+		c.setGeneration(1, 2)
+		close(release)
+		synctest.Wait()
+		loaded, loading, other := get(1, 1, ifCached), get(1, 2, ifCached), get(2, 1, ifCached)
+		if !errors.Is(loaded, errNotCached) || !errors.Is(loading, errNotCached) || other != nil {
+			t.Errorf("the loaded window: %v; the loading one: %v; that of another queue: %v", loaded, loading, other)
+		}
+
+		_ = get(1, 1, now)
+		c.setGeneration(1, 1)
+		c.setGeneration(1, 2)
+		if err := get(1, 1, ifCached); err != nil {
+			t.Errorf("after a reader with an older view of the state: %v", err)
+		}
+	})
+}
