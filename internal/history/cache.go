@@ -162,6 +162,7 @@ func newCache(opts *Options) *cache {
 	c.running.Go(func() {
 		for retry.Sleep(c.ctx, stallTime/4) == nil {
 			c.expire()
+			c.dropErased()
 			for queue := range c.stalledQueues() {
 				c.opts.Loaded(queue)
 			}
@@ -201,6 +202,23 @@ func (c *cache) stalledQueues() map[string]bool {
 		}
 	}
 	return queues
+}
+
+// dropErased calls setGeneration for the queues with cached windows, so that erased records leave the disk even if
+// nobody reads the queue again.
+func (c *cache) dropErased() {
+	queues := map[record.QueueID]string{}
+	c.mu.Lock()
+	for _, e := range c.entries {
+		if e.kind == windowKind && c.opts.Generation != nil {
+			queues[e.queue] = e.name
+		}
+	}
+	c.mu.Unlock()
+
+	for id, name := range queues {
+		c.setGeneration(id, c.opts.Generation(name))
+	}
 }
 
 // setGeneration drops the windows of a queue if an erasure has changed its manifests since they were requested.

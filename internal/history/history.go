@@ -41,7 +41,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// Options configures a History. All fields are required.
+// Options configures a History.
 type Options struct {
 	// Client reads the bucket of Lake. It must not be the sink's client, or uploads would wait for downloads.
 	Client *s3client.Client
@@ -59,8 +59,10 @@ type Options struct {
 	// Loaded is called when a load for a queue has ended, with or without an error, and repeatedly while
 	// the load is stalled. It must not block.
 	Loaded func(queue string)
-	Now    func() time.Time
-	Log    zerolog.Logger
+	// Generation, which may be nil, returns sinkstate.HistoryQueue.Generation for a queue.
+	Generation func(queue string) int64
+	Now        func() time.Time
+	Log        zerolog.Logger
 }
 
 // History implements sinkstate.History. The caller must call Close.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +11,7 @@ import (
 	"queen/internal/base/logline"
 	"queen/internal/history"
 	"queen/internal/sink"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
@@ -26,6 +28,17 @@ func (n *Node) newBucketClient(maxConns int) (*s3client.Client, error) {
 		n.bucketClients = append(n.bucketClients, client)
 	}
 	return client, err
+}
+
+// erasureGeneration implements history.Options.Generation. After an error, the next call gets the result.
+func (n *Node) erasureGeneration(queue string) (generation int64) {
+	keys := []string{sinkstate.ErasureKey(queue)}
+	entries, _ := n.broker.LocalKV(record.DefaultTenant).Entries(context.Background(), keys)
+	for _, entry := range entries {
+		e, _ := sinkstate.ParseErasure(entry.Value)
+		generation = e.Generation
+	}
+	return generation
 }
 
 // openHistory lets consumers read from the default tenant's lake, if this node's settings name one.
@@ -54,8 +67,9 @@ func (n *Node) openHistory() error {
 		Loaded: func(queue string) {
 			n.broker.State().Watches().NotifyAll(watch.Key{Tenant: record.DefaultTenant, Queue: queue})
 		},
-		Now: n.opts.Now,
-		Log: logline.Named(n.opts.Log, "history"),
+		Generation: n.erasureGeneration,
+		Now:        n.opts.Now,
+		Log:        logline.Named(n.opts.Log, "history"),
 	})
 	n.history = h
 	n.historyFailures = h.Failures

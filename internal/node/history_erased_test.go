@@ -98,3 +98,16 @@ func TestHistoryTreatsAWindowThatOutlivesItsSuccessorAsExpired(t *testing.T) {
 		f.expectAll("5=5")
 	}
 }
+
+func TestErasureFreesCachedWindowsThatNobodyReads(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t, leaseForJumps)
+	f.windows(`0 "` + strings.Repeat("x", 100<<10) + `"`)
+	f.removeAll(2)
+	if f.fetchOverHTTP(0, true); f.stats().Cached == 0 {
+		t.Fatal("the window is not on the disk")
+	}
+
+	f.eraseOffsets(1)
+	waitUntil(t, "the cache is empty", func() bool { return f.stats().Cached == 0 })
+}
