@@ -1,11 +1,14 @@
 package protocol
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 
+	"queen/internal/base/jsontext"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
@@ -46,6 +49,58 @@ func NameRecords(runs record.Runs) NamedRecords {
 		named[r.Partition] = append(named[r.Partition], element)
 	}
 	return named
+}
+
+// UnmarshalJSON fails at the first element beyond sinkstate.MaxErasedRecords, and at the fourth number of an element.
+// Otherwise a body could take ten times its size in memory before Runs refuses it.
+func (n *NamedRecords) UnmarshalJSON(text []byte) error {
+	if string(text) == "null" {
+		return nil
+	}
+
+	*n = NamedRecords{}
+	c := jsontext.NewCursor(text)
+	elements := 0
+	return c.Object(func(name jsontext.Name) error {
+		partition, isText := name.Text()
+		if !isText {
+			return errors.New("records has a partition whose name is not Unicode text")
+		}
+
+		list := (*n)[string(partition)]
+		err := c.Array(func(int) error {
+			elements++
+			if elements > sinkstate.MaxErasedRecords {
+				return fmt.Errorf("records names more than %d records: erase them in several parts",
+					sinkstate.MaxErasedRecords)
+			}
+			element, err := readElement(c)
+			list = append(list, element)
+			return err
+		})
+		if len(list) > 0 {
+			(*n)[string(partition)] = list
+		}
+		return err
+	})
+}
+
+// readElement reads a list of up to three integers.
+func readElement(c *jsontext.Cursor) ([]int64, error) {
+	element := make([]int64, 0, 3)
+	err := c.Array(func(int) error {
+		value, err := c.Value()
+		if err != nil {
+			return err
+		}
+		number, err := strconv.ParseInt(string(value.Text), 10, 64)
+		if err != nil || len(element) == cap(element) {
+			return errors.New("an element of records is neither [ts, offset] nor [ts, offset, count] with integers")
+		}
+		element = append(element, number)
+		return nil
+	})
+	return element, err
 }
 
 // Runs returns the named records. It fails unless there are 1 to sinkstate.MaxErasedRecords valid names.

@@ -514,6 +514,50 @@ paths:
         '404': {$ref: '#/components/responses/NotFound'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/sinks/erase:
+    get:
+      operationId: getErasure
+      tags: [Queues]
+      summary: Say how far the latest erasure of a queue's records has come
+      security: [{token: [read-only]}]
+      parameters:
+        - name: queue
+          in: query
+          required: true
+          schema: {type: string}
+          example: orders
+      responses:
+        '200':
+          description: The latest erasure, or null if the queue never had one.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.EraseResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: eraseRecords
+      tags: [Queues]
+      summary: Check or confirm the erasure of records from the log and the lake
+      description: >-
+        With `records`, the queue's owner checks what would change. Once the state is `checked`, send the erasure's
+        `id` as `confirm`, which cannot be undone. Neither request waits, and both can be repeated. If an erasure is
+        impossible, a 400 or the state `refused` says why.
+      security: [{token: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.EraseRequest'}
+            example: {queue: orders, records: {'0': [[1791010800000000, 17]]}, trimLog: true}
+      responses:
+        '200':
+          description: The request is stored.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.EraseResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/sinks/exclude:
     post:
       operationId: excludeQueue
@@ -5166,6 +5210,7 @@ components:
         - clock_differs
         - column_notice
         - column_unfilled
+        - erasure_unfinished
         - gc_overdue
         - history_unreadable
         - large_packets_lost
@@ -6128,6 +6173,15 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    record.Run:
+      description: Run names the records of a partition that have one timestamp and the offsets From <= offset <= To. A partition that is created again repeats its offsets, so only the timestamp makes the name of a record unique.
+      type: object
+      required: [partition, ts, from, to]
+      properties:
+        from: {type: integer, format: int64}
+        partition: {type: string}
+        to: {type: integer, format: int64}
+        ts: {type: integer, format: int64}
     service.Code:
       description: Code identifies an error; clients branch on it.
       type: string
@@ -6351,6 +6405,107 @@ components:
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
+    sinkapi.EraseRequest:
+      description: EraseRequest has either Records or Confirm. With Records, the queue's owner checks what an erasure would change. With Confirm, it carries out that erasure.
+      type: object
+      required: [queue]
+      properties:
+        confirm:
+          description: Confirm is the ID of an erasure in the state sinkapi.ErasureChecked.
+          type: integer
+          format: int64
+        queue: {type: string}
+        records:
+          type: object
+          additionalProperties: {type: array, items: {type: array, items: {type: integer, format: int64}}}
+        trimLog:
+          description: TrimLog allows the erasure to remove the named records from the log, and with them all earlier records.
+          type: boolean
+    sinkapi.EraseResponse:
+      description: EraseResponse describes the latest erasure of a queue.
+      type: object
+      required: [queue, erasure]
+      properties:
+        erasure:
+          description: nil if the queue never had one
+          anyOf: [{$ref: '#/components/schemas/sinkapi.ErasureProgress'}, {type: "null"}]
+        queue: {type: string}
+    sinkapi.ErasureFindings:
+      description: ErasureFindings is what the check of an erasure has found in the lake. The three counts of records add up to ErasureProgress.Named.
+      type: object
+      required: [records, alreadyErased, expired, windows, files, bytes, table]
+      properties:
+        alreadyErased: {description: by an earlier erasure, type: integer, format: int64}
+        bytes: {type: integer, format: int64}
+        expired:
+          description: their object is gone, and no compacted file has them
+          type: integer
+          format: int64
+        files:
+          description: Files and Bytes count the objects and compacted files that have such a record.
+          type: integer
+          format: int64
+        records: {description: that a file still has, type: integer, format: int64}
+        table: {description: Table means that the queue has an Iceberg table., type: boolean}
+        windows: {description: that the records belong to, type: integer}
+    sinkapi.ErasureProgress:
+      description: ErasureProgress is what a client learns about an erasure.
+      type: object
+      required:
+        - id
+        - state
+        - lake
+        - named
+        - firstTs
+        - lastTs
+        - trimLog
+        - found
+        - log
+        - doneWindows
+        - deadLetters
+      properties:
+        confirmedAt: {type: integer, format: int64}
+        deadLetters: {description: that the erasure has deleted, type: integer, format: int64}
+        doneWindows:
+          description: DoneWindows is how many of Found.Windows the check or the step has finished.
+          type: integer
+        failure:
+          $ref: '#/components/schemas/sinkapi.SkippedFile'
+          description: Failure names a file that a running erasure cannot change. The owner tries again every few minutes.
+        finishedAt: {type: integer, format: int64}
+        firstTs: {type: integer, format: int64}
+        found:
+          $ref: '#/components/schemas/sinkapi.ErasureFindings'
+          description: Found and Log are complete from ErasureChecked on.
+        id:
+          description: ID is the time of the request on the log clock.
+          type: integer
+          format: int64
+        lake: {description: 's3://bucket/prefix', type: string}
+        lastTs: {type: integer, format: int64}
+        log: {$ref: '#/components/schemas/sinkapi.LogImpact'}
+        named:
+          description: Named is the number of records in the request. First and Last are their lowest and highest timestamp.
+          type: integer
+          format: int64
+        refusal:
+          description: Refusal says why the state is ErasureRefused, and what to do. If the reason is a record that the lake does not have, Unknown names that record.
+          type: string
+        state: {$ref: '#/components/schemas/sinkapi.ErasureState'}
+        step: {$ref: '#/components/schemas/sinkapi.ErasureStep'}
+        trimLog: {type: boolean}
+        unknown: {$ref: '#/components/schemas/record.Run'}
+        waiting:
+          description: Waiting says what delays the check or the erasure, if anything does.
+          type: string
+    sinkapi.ErasureState:
+      description: ErasureState says how far the request for an erasure has come.
+      type: string
+      enum: [checking, checked, refused, running, done]
+    sinkapi.ErasureStep:
+      description: ErasureStep is the part of a running erasure that is under way.
+      type: string
+      enum: [log, manifests, table, objects]
     sinkapi.ExcludeRequest:
       description: ExcludeRequest makes the pause of one of the caller's queues permanent.
       type: object
@@ -6494,6 +6649,24 @@ components:
       type: object
       required: [endpoint, lake]
       properties: {endpoint: {type: string}, lake: {description: 's3://bucket/prefix', type: string}}
+    sinkapi.LogImpact:
+      description: LogImpact says what has to leave the log of a queue, so that it has none of the named records.
+      type: object
+      required: [named, leaving, notInLake]
+      properties:
+        leaving:
+          description: Leaving counts the records up to the timestamp of the last named one, including the named ones. NotInLake counts those of them that the sink has skipped, or whose objects have expired.
+          type: integer
+          format: int64
+        named:
+          description: Named is how many of the named records the log still has. If it is 0, so are the other fields.
+          type: integer
+          format: int64
+        notInLake: {type: integer, format: int64}
+        retainedUntil:
+          description: RetainedUntil is about when retention removes the last named record, or 0 if no limit of age does.
+          type: integer
+          format: int64
     sinkapi.Loss:
       description: Loss counts unacknowledged lost records of one queue.
       type: object

@@ -35,12 +35,17 @@ type Options struct {
 	Unattended func(record.TenantID, sinkstate.Completeness) sinkstate.Output
 }
 
-type server struct{ opts Options }
+type server struct {
+	opts Options
+	// erasing is held by the one request to erase that is being decoded or stored. The decoded names of a million
+	// records take about 100 MB.
+	erasing chan struct{}
+}
 
 // Routes returns the routes, for api.Options.Routes.
 func Routes(opts Options) []api.Route {
 	const readOnly, readWrite, admin = service.AccessReadOnly, service.AccessReadWrite, service.AccessAdmin
-	s := &server{opts: opts}
+	s := &server{opts: opts, erasing: make(chan struct{}, 1)}
 	var report func(tenant record.TenantID) status.Report
 	if opts.Sinks != nil {
 		report = opts.Sinks.Status
@@ -53,6 +58,8 @@ func Routes(opts Options) []api.Route {
 		api.NewRoute("POST", protocol.ExcludePath, admin, api.ScopeTenant, s.handleExclude),
 		api.NewRoute("GET", protocol.FillPath, readOnly, api.ScopeTenant, s.handleFillStatus),
 		api.NewRoute("POST", protocol.FillPath, admin, api.ScopeTenant, s.needsSinks(s.handleFill)),
+		api.NewRoute("GET", protocol.ErasePath, readOnly, api.ScopeTenant, s.handleEraseStatus),
+		api.NewRoute("POST", protocol.ErasePath, admin, api.ScopeTenant, s.needsSinks(s.handleErase)),
 		api.NewRoute("GET", protocol.IcebergPath+"/v1/config", readOnly, api.ScopeQueues,
 			s.handleIcebergConfig, api.Stateless),
 		api.NewRoute("GET", namespacesPath, readOnly, api.ScopeQueues, s.handleListNamespaces),
@@ -104,6 +111,15 @@ func decodeWithTenant(w http.ResponseWriter, r *api.Request, req any, tenant *st
 		return record.NoTenant, api.BadRequestf("tenant %q is not a UUID", *tenant)
 	}
 	return id, nil
+}
+
+// checkQueue checks the name of the queue that a request is about. Afterwards, this node has every change that the
+// caller has made before.
+func checkQueue(r *api.Request, queue string) error {
+	if queue == "" {
+		return api.BadRequestf("queue is required")
+	}
+	return cmp.Or(service.CheckNames(queue, ""), r.Call.CatchUp())
 }
 
 func refusalToBadRequest(err error) error {

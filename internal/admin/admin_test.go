@@ -46,7 +46,7 @@ func serve(t *testing.T) (*broker.Broker, http.Handler) {
 	must(b.Open(t.Context()))
 	t.Cleanup(func() { must(b.Close()) })
 
-	svc, err := service.New(service.Options{Broker: b, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
+	svc, err := service.New(service.Options{Broker: b, MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader})
 	must(err)
 	handler, err := api.New(api.Options{
 		Service: svc, Broker: b, Routes: Routes(Options{Broker: b, Confirm: b.Confirm}),

@@ -22,10 +22,7 @@ const countTimeout = time.Minute
 // checkFill checks the parameters of both routes. Afterwards, this node has every column that the caller
 // has added before.
 func (s *server) checkFill(r *api.Request, queue, from string) error {
-	if queue == "" {
-		return api.BadRequestf("queue is required")
-	}
-	if err := cmp.Or(service.CheckNames(queue, ""), r.Call.CatchUp()); err != nil {
+	if err := checkQueue(r, queue); err != nil {
 		return err
 	}
 	if from == "" {

@@ -60,6 +60,16 @@ func (c *Client) Fill(ctx context.Context, req protocol.FillRequest) (protocol.F
 	return callWithRetry[protocol.FillResponse](ctx, c, http.MethodPost, protocol.FillPath, req)
 }
 
+// EraseStatus returns the latest erasure of a queue.
+func (c *Client) EraseStatus(ctx context.Context, queue string) (protocol.EraseResponse, error) {
+	return get[protocol.EraseResponse](ctx, c, protocol.ErasePath+optional("queue", queue))
+}
+
+// Erase requests or confirms an erasure, and does not wait for it.
+func (c *Client) Erase(ctx context.Context, req protocol.EraseRequest) (protocol.EraseResponse, error) {
+	return callWithRetry[protocol.EraseResponse](ctx, c, http.MethodPost, protocol.ErasePath, req)
+}
+
 // AcknowledgeLosses lists a sink's losses, or takes them out of the status.
 func (c *Client) AcknowledgeLosses(
 	ctx context.Context, req protocol.AcknowledgeRequest,

@@ -37,7 +37,8 @@ read-only never: GET messages, GET messages/:partitionId/:transactionId, GET kv/
 read-only never: GET consumer-groups, GET consumer-groups/lagging
 read-only always: GET consumer-groups/:group
 read-only never: GET resources/overview, GET resources/namespaces, GET resources/tasks
-read-only never: GET /status, GET status, GET sinks, GET sinks/fill, DescribeGroups, ListGroups, DescribeConfigs
+read-only never: GET /status, GET status, GET sinks, GET sinks/fill, GET sinks/erase
+read-only never: DescribeGroups, ListGroups, DescribeConfigs
 read-only always: GET /iceberg/v1/config, GET /iceberg/v1/namespaces, GET /iceberg/v1/namespaces/:namespace
 read-only always: GET /iceberg/v1/namespaces/:namespace/tables, GET /iceberg/v1/namespaces/:namespace/tables/:table
 read-only never: GET console/overview, GET console/queues, GET console/queue, GET console/group
@@ -53,7 +54,7 @@ read-write never: POST consumer-groups/:group/queues/:queue/partitions/:partitio
 read-write never: POST unknown, CreateTopics, CreatePartitions, AlterConfigs, IncrementalAlterConfigs
 admin never: DELETE resources/queues/:queue, DELETE dlq, DeleteTopics, DeleteGroups, OffsetDelete
 admin never: POST sinks/exclude, DELETE consumer-groups/:group, DELETE consumer-groups/:group/queues/:queue
-admin never: POST sinks/fill, GET system/backup, POST system/recovery/confirm, POST system/give-up
+admin never: POST sinks/fill, POST sinks/erase, GET system/backup, POST system/recovery/confirm, POST system/give-up
 admin never: GET system/raft/membership, POST system/raft/membership/learners, POST system/raft/membership/promote
 admin never: PUT system/raft/membership/voters, DELETE system/raft/membership/members/:id
 admin never: POST system/s3/resume, POST system/s3/unregister, POST system/s3/acknowledge, POST system/s3/move

@@ -65,7 +65,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 
 	for _, path := range []string{
 		protocol.FlushPath, protocol.ResumePath, protocol.MovePath, protocol.RemirrorPath, protocol.DropPath,
-		protocol.FillPath,
+		protocol.FillPath, protocol.ErasePath,
 	} {
 		if text := f.call(400, "POST", path, `{}`); !strings.Contains(text, "queen cluster confirm --copy") {
 			t.Errorf("%s: %s", path, text)

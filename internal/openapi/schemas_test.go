@@ -37,6 +37,7 @@ var packageDirs = map[string]string{
 	"health":       "internal/health",
 	"lake":         "internal/lake",
 	"protocol":     "broker/protocol",
+	"record":       "stages/record",
 	"sinkapi":      "stages/sinkapi",
 	"sinkstate":    "internal/sinkstate",
 	"status":       "internal/sink/status",
@@ -50,6 +51,7 @@ var publishedAs = map[string]string{"health": "console", "sinkstate": "sinkapi",
 // protocolPrefixes has the prefix of the types in each file of package protocol, unless it is "api".
 var protocolPrefixes = map[string]string{
 	"codes.go":    "service",
+	"erase.go":    "sinkapi",
 	"fill.go":     "sinkapi",
 	"members.go":  "raftnode",
 	"recovery.go": "sinkapi",

@@ -105,6 +105,7 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "GET /iceberg/v1/namespaces/queen/tables/" + mirroredQueue},
 		{request: "GET /api/v1/sinks/fill?count=true&queue=" + mirroredQueue},
 		{request: "POST /api/v1/sinks/fill", body: text(`{"queue":"` + mirroredQueue + `"}`)},
+		{request: "GET /api/v1/sinks/erase?queue=" + mirroredQueue},
 		{request: "GET /api/v1/system/backup"},
 		{request: "POST /api/v1/system/s3/resume", body: text(`{"dryRun":true}`)},
 		{request: "POST /api/v1/system/s3/iceberg/drop", body: text(`{"before":"2000-01-01"}`)},
@@ -117,6 +118,10 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "POST /api/v1/system/s3/acknowledge", body: text(`{"sink":"a:b"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/s3/move", body: text(`{"mode":"again"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/s3/remirror", body: text(`{"queue":"unknown"}`), status: http.StatusBadRequest},
+		{request: "POST /api/v1/sinks/erase", note: "many partitions", status: http.StatusBadRequest,
+			body: func() string {
+				return `{"queue":"unknown","records":{` + list(0, 100_000, `"p{n}":[[1,0]]`) + `}}`
+			}},
 		{request: "POST /api/v1/system/give-up", body: text(`{"queue":"unknown"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/recovery/confirm", body: text(`{"answer":"no"}`), status: http.StatusBadRequest},
 		{request: "POST " + members + "/learners", body: text(`{}`), status: http.StatusBadRequest},
