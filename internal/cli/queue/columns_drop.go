@@ -92,7 +92,7 @@ func dropColumns(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 func waitForDrop(ctx context.Context, cmd *cobra.Command, c *adminclient.Client, queue string) {
 	ctx, cancel := context.WithTimeout(ctx, dropWait)
 	defer cancel()
-	for range retry.Ticks(ctx, fillPollInterval) {
+	for range retry.Ticks(ctx, pollInterval) {
 		detail, err := readQueueDetail(ctx, c, queue)
 		if err == nil && !detail.IsDropping {
 			return

@@ -15,7 +15,6 @@ import (
 	"queen/broker/protocol"
 	"queen/internal/adminclient"
 	"queen/internal/base/human"
-	"queen/internal/base/shell"
 	"queen/internal/brokerhttp"
 	"queen/internal/cli"
 	"queen/internal/cli/terminal"
@@ -25,9 +24,8 @@ import (
 
 const fillHelp = `Give the typed columns their values for earlier records, in the queue's Iceberg table.
 
-The sink rewrites the table's files that lack a column, from their payloads. Queries and mirroring
-go on meanwhile. The original objects stay, so the bucket grows by about as much as the sink reads.
-The command first says how much that is, and asks.
+The sink rewrites the table's files that lack a column, from their payloads. The original objects
+stay, so the bucket grows. The command first says by how much, and asks.
 
 The fill runs in the broker, and survives restarts. Ctrl-C stops only the waiting: repeat the command
 to follow the fill again. After --cancel, the files that the table already lists stay in it.
@@ -93,11 +91,7 @@ func fillCommandLine(cmd *cobra.Command, req protocol.FillRequest) string {
 		flags = " --from " + req.From
 	}
 
-	queue := terminal.Escape(shell.Quote(req.Queue))
-	if strings.HasPrefix(req.Queue, "-") {
-		return cli.CommandLine(cmd, "queue columns fill"+flags) + " -- " + queue
-	}
-	return cli.CommandLine(cmd, "queue columns fill "+queue+flags)
+	return commandLine(cmd, "queue columns fill", flags, req.Queue)
 }
 
 // filler is one run of "columns fill".
@@ -211,13 +205,21 @@ func (f filler) warnOfExpiries(unfilled *protocol.UnfilledFiles) {
 // warnOfEffects says what a fill means for the readers of the table, and for expiry.
 func (f filler) warnOfEffects(detail console.QueueDetail) {
 	fmt.Fprintln(f.cmd.ErrOrStderr(), refreshAdvice)
+	if days := tableDays(detail); days != "" {
+		cli.Warnf(f.cmd, "the queue has sinkTableDays=%[1]s, but a lifecycle rule counts from the upload, so it "+
+			"keeps filled records up to %[1]s days longer. To remove them on time, run `queen lake gc --delete` "+
+			"daily", days)
+	}
+}
+
+// tableDays returns the option sinkTableDays of a queue, or "" if it is not set.
+func tableDays(detail console.QueueDetail) string {
 	for _, o := range detail.Options {
 		if o.Name == "sinkTableDays" && o.Value != o.Default {
-			cli.Warnf(f.cmd, "the queue has sinkTableDays=%[1]s, but a lifecycle rule counts from the upload, so it "+
-				"keeps filled records up to %[1]s days longer. To remove them on time, run `queen lake gc --delete` "+
-				"daily", terminal.Escape(o.Value))
+			return terminal.Escape(o.Value)
 		}
 	}
+	return ""
 }
 
 // warnOfValues prints the notices about the queue's columns, which include the values that the fill has rejected

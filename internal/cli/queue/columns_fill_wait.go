@@ -14,26 +14,26 @@ import (
 )
 
 const (
-	fillPollInterval = 250 * time.Millisecond
+	pollInterval = 250 * time.Millisecond
 	// ownerPollInterval is longer, because the broker asks all nodes for the owner's status.
 	ownerPollInterval = 2 * time.Second
-	// Without a bar, the progress is printed after firstFillNotice, and then at intervals that double up to
-	// lastFillNotice.
-	firstFillNotice = 3 * time.Second
-	lastFillNotice  = time.Minute
+	// Without a bar, the progress is printed after firstNotice, and then at intervals that double up to
+	// lastNotice.
+	firstNotice = 3 * time.Second
+	lastNotice  = time.Minute
 )
 
 // wait follows a fill until it has ended. resp is its latest known state. Like the fill itself, wait outlasts
 // an outage of the broker, and a refusal, such as that of a paused queue.
 func (f filler) wait(ctx context.Context, resp protocol.FillResponse) (protocol.FillResponse, error) {
-	progress := fillDisplay{out: f.cmd.ErrOrStderr(), printed: time.Now(), interval: firstFillNotice}
+	progress := fillDisplay{out: f.cmd.ErrOrStderr(), printed: time.Now(), interval: firstNotice}
 	defer progress.closeBar()
 
 	var warned, ownerError string
 	askedOwner := time.Now()
 	for resp.Fill.Running() {
 		progress.show(resp.Fill)
-		if err := retry.Sleep(ctx, fillPollInterval); err != nil {
+		if err := retry.Sleep(ctx, pollInterval); err != nil {
 			return resp, err
 		}
 
@@ -109,7 +109,7 @@ func (d *fillDisplay) show(fill *sinkstate.FillProgress) {
 	if !hasBar && time.Since(d.printed) >= d.interval {
 		fmt.Fprintln(d.out, cli.FormatFill(fill))
 		d.printed = time.Now()
-		d.interval = min(2*d.interval, lastFillNotice)
+		d.interval = min(2*d.interval, lastNotice)
 	}
 }
 

@@ -103,7 +103,7 @@ func NewCommand(environ []string) *cobra.Command {
 	remove.Flags().Bool("no-wait", false, "delete at once: what the sink has not mirrored yet is lost")
 	add(remove, deleteQueue)
 
-	parent.AddCommand(newColumnsCommand(environ), newGiveUpCommand(environ))
+	parent.AddCommand(newColumnsCommand(environ), newEraseCommand(environ), newGiveUpCommand(environ))
 	return parent
 }
 
@@ -356,4 +356,18 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *adminclient.Client,
 				l.Records, l.Sink)
 		}
 	})
+}
+
+// commandLine returns the line that runs a command against the broker of cmd. flags is empty, or begins with a space.
+func commandLine(cmd *cobra.Command, name, flags string, args ...string) string {
+	var quoted string
+	for _, arg := range args {
+		quoted += " " + terminal.Escape(shell.Quote(arg))
+	}
+
+	looksLikeFlag := func(arg string) bool { return arg != "-" && strings.HasPrefix(arg, "-") }
+	if slices.ContainsFunc(args, looksLikeFlag) {
+		return cli.CommandLine(cmd, name+flags) + " --" + quoted
+	}
+	return cli.CommandLine(cmd, name+quoted+flags)
 }

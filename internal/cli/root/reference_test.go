@@ -109,20 +109,23 @@ func withoutSharedHelp(help string) string {
 		"\n\n"+lake.TargetHelp, "",
 		cli.AdminHelp, adminNote,
 		cli.AdminTenantHelp, adminNote,
-		queue.OptionsHelp(), "See [the options](#options-of-a-queue).",
+		queue.OptionsHelp(), "See [the options](queue-options.md).",
 		lake.WaitExitHelp, "See [the exit codes](#exit-codes-of-wait-and-flush).",
 	).Replace(help)
 }
 
 func printReference(w io.Writer, root *cobra.Command) {
 	commands := documentedCommands(root)
-	fmt.Fprint(w, referenceIntro, "\n| command | |\n|---|---|\n")
+	fmt.Fprint(w, referenceIntro)
+	separator := "\nThe commands are\n"
 	for _, cmd := range commands {
 		if cmd.Parent() == root {
-			path := cmd.CommandPath()
-			fmt.Fprintf(w, "| [`%s`](#%s) | %s |\n", path, strings.ReplaceAll(path, " ", "-"), cmd.Short)
+			fmt.Fprintf(w, "%s[`%s`](#queen-%[2]s)", separator, cmd.Name())
+			separator = ",\n"
 		}
 	}
+	fmt.Fprintln(w, ".")
+
 	_, codes, _ := strings.Cut(cli.ExitCodesHelp, "\n")
 	fmt.Fprintf(w, "\n## Exit codes\n\n```text\n%s\n```\n", codes)
 	fmt.Fprintf(w, "\n### Exit codes of wait and flush\n\n```text\n%s\n```\n", lake.WaitExitHelp)
@@ -135,7 +138,6 @@ func printReference(w io.Writer, root *cobra.Command) {
 	}
 	fmt.Fprintf(w, "\n## Admin commands\n\n%s\n", cli.AdminTenantHelp)
 	fmt.Fprintf(w, "\n## Times and targets\n\n%s\n\n%s\n", cli.TimeHelp, lake.TargetHelp)
-	fmt.Fprintf(w, "\n## Options of a queue\n\n%s\n", queue.OptionsHelp())
 
 	for _, cmd := range commands {
 		heading := "##"
