@@ -53,7 +53,7 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"ordering":          "consumers.md#ordering",
 		"sizing":            "tuning.md#sizing-and-cost",
 		"schema evolution":  "columns.md#schema-evolution",
-		"GDPR":              "reference/limits.md#",
+		"GDPR":              "erase.md#",
 		"message size":      "reference/limits.md#",
 
 		"how to store prices exactly":                  "columns.md#money-and-dates",
@@ -82,7 +82,8 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"poison message":                   "consumers.md#give-up",
 		"how much will S3 cost":            "tuning.md#what-does-it-cost",
 		"messages per second":              "tuning.md#cores",
-		"right to be forgotten":            "reference/limits.md#can-i-erase",
+		"right to be forgotten":            "erase.md#erase-a-person",
+		"undo a wrong import":              "erase.md#undo",
 		"is data encrypted at rest":        "security.md#encryption-at-rest",
 		"high availability":                "deploy.md#three-nodes",
 		"migrate from RabbitMQ":            "consumers.md#",

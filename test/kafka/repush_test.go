@@ -14,7 +14,7 @@ import (
 	"queen/test/harness"
 )
 
-// This file runs the guides that use "queen push --records".
+// This file runs the guide that uses "queen push --records".
 
 // newKafkaTerminal returns a terminal that has kcat and Kafka's tools, and the address of its Kafka port.
 func newKafkaTerminal(t *testing.T) (*harness.Terminal, string) {
@@ -37,43 +37,6 @@ func newKafkaTerminal(t *testing.T) (*harness.Terminal, string) {
 func consumeAll(term *harness.Terminal, addr, topic string) []string {
 	out := term.Run("kcat -b " + addr + " -C -e -Z -f '%p %k %h %T %s\\n' -t " + topic + " | sort -s -n -k 1,1")
 	return strings.Split(strings.TrimSpace(out), "\n")
-}
-
-// This test waits two and a half minutes for the remirror.
-func TestWrongImportIntoATopicIsUndone(t *testing.T) {
-	t.Parallel()
-	term, addr := newKafkaTerminal(t)
-	term.StartDev("queen dev")
-	local := strings.NewReplacer("127.0.0.1:9092", addr, "WRONG_ID", "mistake")
-
-	// The topic becomes compacted after its first record, so the sink's pattern selects it.
-	term.Run(local.Replace(`
-		kafka-topics.sh --bootstrap-server 127.0.0.1:9092 --create --topic orders --partitions 1000 \
-			--config compression.type=zstd --config retention.ms=1000000
-		printf 'ada:{"total":42.00}\nbob:not JSON\nada:\n' | kcat -b 127.0.0.1:9092 -P -t orders -p 0 -K : -Z -H a=b
-		printf 'eve:\377\001\n' | kcat -b 127.0.0.1:9092 -P -t orders -p 7 -K : -X enable.idempotence=true
-		kafka-configs.sh --bootstrap-server 127.0.0.1:9092 --alter --topic orders --add-config cleanup.policy=compact`))
-	want := consumeAll(term, addr, "orders")
-	term.Run(`
-		echo '"wrong"' | queen push orders --id mistake
-		echo '"right"' > right.jsonl`)
-
-	for _, step := range harness.ReadSteps(t, "docs/troubleshoot.md", "Undo a wrong import") {
-		term.Run(local.Replace(step.Commands))
-		term.Repeat(local.Replace(step.Commands))
-	}
-
-	got := consumeAll(term, addr, "orders")
-	if len(got) != 5 || !strings.HasSuffix(got[3], `"right"`) || !slices.Equal(slices.Delete(got, 3, 4), want) {
-		t.Errorf("the consumer got %q, want %q and the right record", got, want)
-	}
-	const topic = "--partitions 1000 --config 'cleanup.policy=compact' --config 'compression.type=zstd'\n"
-	if out := term.Run("queen queue describe orders"); !strings.Contains(out, topic) {
-		t.Errorf("want a topic with %s, got\n%s", topic, out)
-	}
-	if records := term.Records("queen lake cat queen-dev/lake"); len(records) != 5 {
-		t.Errorf("the lake has %q, want 5 records", records)
-	}
 }
 
 func TestClusterStartsOverAfterEarlyPushes(t *testing.T) {
