@@ -95,6 +95,9 @@ func CheckFields(body []byte, into any) error {
 	return decodeWhole(jsontext.NewCursor(body), nil, known...)
 }
 
+// ReadBody reads a body of up to QUEEN_MAX_BODY_BYTES, and decompresses it.
+func (r *Request) ReadBody(w http.ResponseWriter) ([]byte, error) { return r.server.readBody(w, r) }
+
 // Decode reads the small body of an administrative request into a struct. It rejects unknown fields.
 func (r *Request) Decode(w http.ResponseWriter, into any) error {
 	body, err := r.server.readBody(w, r)

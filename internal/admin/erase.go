@@ -1,14 +1,10 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"strings"
 
 	"queen/broker/api"
 	"queen/broker/protocol"
@@ -40,7 +36,7 @@ func (s *server) handleEraseStatus(w http.ResponseWriter, r *api.Request, _ []st
 
 // handleErase serves POST /api/v1/sinks/erase.
 func (s *server) handleErase(w http.ResponseWriter, r *api.Request, _ []string) error {
-	body, err := readLargeBody(r)
+	body, err := r.ReadBody(w) // the names of a million records need up to 29 MB, plus those of their partitions
 	if err != nil {
 		return err
 	}
@@ -92,29 +88,6 @@ func (s *server) erase(
 		return none, api.BadRequestf("%v", err)
 	}
 	return s.opts.Sinks.Erase(ctx, r.Call.Tenant(), req.Queue, named, req.TrimLog)
-}
-
-// readLargeBody reads a body of up to QUEEN_MAX_BODY_BYTES. Request.Decode takes only 1 MiB, and the names of a
-// million records need up to 29 MB, plus the names of their partitions.
-func readLargeBody(r *api.Request) ([]byte, error) {
-	body, err := r.Call.ReadBody(r.Body, r.ContentLength)
-	switch {
-	case errors.As(err, new(*service.Error)):
-		return nil, err
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, service.NewError(protocol.CodeBodyTimeout, "")
-	case err != nil:
-		return nil, service.NewError(protocol.CodeBadBody, "bad body: unexpected end of the request")
-	}
-
-	switch encoding := strings.ToLower(r.Header.Get("Content-Encoding")); encoding {
-	case "", "identity":
-	case "gzip", "zstd":
-		body, err = r.Call.DecompressBody(encoding, body)
-	default:
-		err = service.NewError(protocol.CodeEncoding, "")
-	}
-	return body, cmp.Or(err, r.RecheckIfDue(), r.Call.AdmitBody())
 }
 
 func decodeEraseRequest(body []byte) (req protocol.EraseRequest, _ error) {

@@ -179,14 +179,3 @@ func (e Entry) store(ctx context.Context, s *state, also ...sinkapi.Op) error {
 	s.version = results[0].Entry.Version
 	return nil
 }
-
-// end stores a final state, and deletes the names of the records.
-func (e Entry) end(ctx context.Context, s *state, final sinkstate.ErasureState) error {
-	pieces := e.replacePieces(s.Pieces, nil)
-	s.State = final
-	s.Step = ""
-	s.Pieces = 0
-	s.Failure = nil
-	s.FinishedAt = e.Now()
-	return e.store(ctx, s, pieces...)
-}

@@ -56,6 +56,8 @@ type Env struct {
 	// Room, which may be nil, returns how many bytes its disk may still take.
 	Dir  string
 	Room func() int64
+	// Ended is called when this node has stored that an erasure is done or refused.
+	Ended func(sinkstate.ErasureProgress)
 	// Reserve calls fn with bytes of the memory budget, or fails at once. It may cancel fn at any time.
 	Reserve func(ctx context.Context, bytes int64, fn func(context.Context, Permit) error) error
 }
@@ -162,6 +164,24 @@ func (e *Eraser) Step(ctx context.Context) (delay time.Duration, version uint64,
 
 func (e *Eraser) save(ctx context.Context) error { return e.env.store(ctx, e.state) }
 
+// end stores a final state, and deletes the names of the records.
+func (e *Eraser) end(ctx context.Context, final sinkstate.ErasureState) error {
+	s := e.state
+	pieces := e.env.replacePieces(s.Pieces, nil)
+	s.State = final
+	s.Step = ""
+	s.Pieces = 0
+	s.Failure = nil
+	s.FinishedAt = e.env.Now()
+	if err := e.env.store(ctx, s, pieces...); err != nil {
+		return err
+	}
+
+	e.session = session{}
+	e.env.Ended(s.ErasureProgress)
+	return nil
+}
+
 // handle notes in the state what the error of a slice means, and returns the delay before the next slice.
 func (e *Eraser) handle(ctx context.Context, err error) (time.Duration, error) {
 	s := e.state
@@ -181,11 +201,11 @@ func (e *Eraser) handle(ctx context.Context, err error) (time.Duration, error) {
 		return wait.delay, nil
 	case isRefusal && (s.isUnchanged() || refusal == errOutdated):
 		s.Refusal = string(refusal)
-		return 0, e.env.end(ctx, s, sinkstate.ErasureRefused)
+		return 0, e.end(ctx, sinkstate.ErasureRefused)
 	case isFailure && s.isUnchanged():
 		s.Refusal = fmt.Sprintf("nothing was erased, because of the file %s: %.*s",
 			failure.key, maxReasonRunes, failure.reason)
-		return 0, e.env.end(ctx, s, sinkstate.ErasureRefused)
+		return 0, e.end(ctx, sinkstate.ErasureRefused)
 	case isFailure:
 		s.Failure = &sinkstate.SkippedFile{Key: failure.key, Reason: fmt.Sprintf("%.*s", maxReasonRunes, failure.reason)}
 		backoff.Max = lastFileRetry
@@ -253,7 +273,7 @@ func (e *Eraser) run(ctx context.Context) error {
 	if err := e.eraseFromObjects(ctx); err != nil {
 		return err
 	}
-	return e.env.end(ctx, s, sinkstate.ErasureDone)
+	return e.end(ctx, sinkstate.ErasureDone)
 }
 
 // eraseFromLog stores the cutoff, and waits until retention has applied it.

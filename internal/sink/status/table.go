@@ -113,6 +113,12 @@ func (q *Queue) CompactionFailed(err error) {
 	}
 }
 
+// ErasureEnded logs that an erasure is done or refused. A refusal may name a partition, so only the client gets it.
+func (q *Queue) ErasureEnded(e sinkstate.ErasureProgress) {
+	q.logInfo().Int64("erasure", int64(e.ID)).Str("state", string(e.State)).Int64("records", e.Named).
+		Msg("erasure ended")
+}
+
 // FileNotCompacted logs why a compaction leaves a file in the table as it is. Every file gets a line,
 // because the table's entry lists only the first few.
 func (q *Queue) FileNotCompacted(f sinkstate.SkippedFile) {

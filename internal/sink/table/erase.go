@@ -158,6 +158,7 @@ func (t *Runner) getEraser() *erase.Eraser {
 		Format:     s.env.Format,
 		Table:      s.publisher(t.queue.Leased, t.queue.Name),
 		InGlue:     t.inGlue,
+		Ended:      t.queue.Status.ErasureEnded,
 		Dir:        s.env.Erasures.Dir,
 		Room:       s.env.Erasures.Room,
 		Reserve: func(ctx context.Context, bytes int64, fn func(context.Context, erase.Permit) error) error {
