@@ -223,7 +223,8 @@ func (f *eraseFixture) audit() (warnings []string) {
 	f.t.Helper()
 	options := audit.Options{Options: lake.Options{Prefix: "queen"}}
 	options.Warn = func(p lake.Problem) { warnings = append(warnings, p.String()) }
-	_, err := audit.Verify(f.t.Context(), fakeLakeStore{f.store}, options, func(p lake.Problem) { f.t.Error("audit:", p) })
+	fail := func(p lake.Problem) { f.t.Error("audit:", p) }
+	_, err := audit.Verify(f.t.Context(), fakeLakeStore{f.store}, options, fail)
 	must(f.t, err)
 	return warnings
 }
@@ -276,7 +277,8 @@ func (f *eraseFixture) request(named record.Runs, trimLog bool) sinkstate.Erasur
 		return err == nil || !strings.Contains(err.Error(), "has not reached its bucket")
 	})
 	must(f.t, err)
-	return f.awaitErasure("the check ends", func(e sinkstate.Erasure) bool { return e.State != sinkstate.ErasureChecking })
+	isChecked := func(e sinkstate.Erasure) bool { return e.State != sinkstate.ErasureChecking }
+	return f.awaitErasure("the check ends", isChecked)
 }
 
 // awaitErasure lets the time pass for which the owner waits, until the erasure is as wanted.
@@ -315,7 +317,7 @@ func (f *eraseFixture) confirmErasure(e sinkstate.Erasure, labels string) {
 // finish waits until the running erasure has ended, and fails unless it is done.
 func (f *eraseFixture) finish() sinkstate.Erasure {
 	f.t.Helper()
-	e := f.awaitErasure("the erasure ends", func(e sinkstate.Erasure) bool { return !e.NeedsOwner() || e.Failure != nil })
+	e := f.awaitErasure("it ends", func(e sinkstate.Erasure) bool { return !e.NeedsOwner() || e.Failure != nil })
 	if e.State != sinkstate.ErasureDone {
 		f.t.Fatalf("the erasure is %s: %s", e.State, cmp.Or(e.Refusal, fmt.Sprint(e.Failure)))
 	}

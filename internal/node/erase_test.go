@@ -322,7 +322,8 @@ func TestRedoAfterARestoreBringsNoErasedRecordBack(t *testing.T) {
 	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"orders","transactionId":"a1","payload":1},
 		{"queue":"orders","transactionId":"a2","payload":2}]}`)
 	waitUntil(t, "the window has its intent", func() bool {
-		return slices.ContainsFunc(f.store.Requests(), func(r fakes3.Request) bool { return upload.WindowOf(r.Key) == 1 })
+		isUpload := func(r fakes3.Request) bool { return upload.WindowOf(r.Key) == 1 }
+		return slices.ContainsFunc(f.store.Requests(), isUpload)
 	})
 	backup := f.call(200, "GET", "/api/v1/system/backup", "")
 	close(hold)

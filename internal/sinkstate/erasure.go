@@ -150,7 +150,9 @@ type LogEraser interface {
 	// Inspect says what has to leave the log, and changes nothing. lakeFrom is the timestamp of the oldest
 	// record that the lake still has. The error is a Refusal if CheckErasable fails, if the log has a named record
 	// and trimLog is not set, or if a consumer group would miss a record that is not named.
-	Inspect(ctx context.Context, queue string, named record.Runs, lakeFrom record.Micros, trimLog bool) (LogImpact, error)
+	Inspect(
+		ctx context.Context, queue string, named record.Runs, lakeFrom record.Micros, trimLog bool,
+	) (LogImpact, error)
 	// Erase returns once the log has no record before the Cutoff of the queue's Erasure entry, and the queue has no
 	// dead letter of a named record. It may be repeated after any error. The count of deleted dead letters is
 	// valid even then.

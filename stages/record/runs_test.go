@@ -14,7 +14,8 @@ func TestRunsAgreeWithASetOfRecords(t *testing.T) {
 		var list []record.Run
 		members := map[record.Run]bool{}
 		for range random.IntN(12) {
-			r := record.Run{Partition: "ab"[:1+random.IntN(2)], TS: record.Micros(random.IntN(2)), From: random.Int64N(12)}
+			r := record.Run{Partition: "ab"[:1+random.IntN(2)], TS: record.Micros(random.IntN(2))}
+			r.From = random.Int64N(12)
 			r.To = r.From + random.Int64N(4)
 			list = append(list, r)
 			for offset := r.From; offset <= r.To; offset++ {

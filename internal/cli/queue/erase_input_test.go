@@ -49,7 +49,7 @@ func TestEraseReadsRecordsAsTheToolsPrintThem(t *testing.T) {
 
 func TestEraseNamesABadLineWithoutQuotingIt(t *testing.T) {
 	const good = `{"partition":"p","offset":0,"ts":"2026-01-12 10:00:00+00"}` + "\n"
-	change := func(old, new string) string { return good + strings.Replace(good, old, new, 1) }
+	change := func(old, replacement string) string { return good + strings.Replace(good, old, replacement, 1) }
 	for text, want := range map[string]string{
 		"":                                    "names no record",
 		"[\n\t\n]\n":                          "names no record",

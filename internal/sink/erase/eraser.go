@@ -207,7 +207,8 @@ func (e *Eraser) handle(ctx context.Context, err error) (time.Duration, error) {
 			failure.key, maxReasonRunes, failure.reason)
 		return 0, e.end(ctx, sinkstate.ErasureRefused)
 	case isFailure:
-		s.Failure = &sinkstate.SkippedFile{Key: failure.key, Reason: fmt.Sprintf("%.*s", maxReasonRunes, failure.reason)}
+		reason := fmt.Sprintf("%.*s", maxReasonRunes, failure.reason)
+		s.Failure = &sinkstate.SkippedFile{Key: failure.key, Reason: reason}
 		backoff.Max = lastFileRetry
 	default:
 		s.Waiting = fmt.Sprintf("%.*s", maxReasonRunes, err)

@@ -22,7 +22,8 @@ func TestLargestInputFitsIntoOneBatch(t *testing.T) {
 	for i := range named { // single pushes of a month, to 100,000 partitions
 		ts += 1 + record.Micros(random.IntN(5_000_000))
 		offset := random.Int64N(1_000_000)
-		named[i] = record.Run{Partition: "customer-" + strconv.Itoa(random.IntN(100_000)), TS: ts, From: offset, To: offset}
+		partition := "customer-" + strconv.Itoa(random.IntN(100_000))
+		named[i] = record.Run{Partition: partition, TS: ts, From: offset, To: offset}
 	}
 
 	in, err := encodeInput(named)

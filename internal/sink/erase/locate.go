@@ -157,8 +157,8 @@ const (
 	listingPageKeys    = 100
 )
 
-// findOldestRecord returns the timestamp from which the lake has the queue's records. Earlier ones were skipped, or have
-// expired. A window that an erasure has rewritten does not count if it has outlived its successor.
+// findOldestRecord returns the timestamp from which the lake has the queue's records. Earlier ones were skipped, or
+// have expired. A window that an erasure has rewritten does not count if it has outlived its successor.
 func (e *Eraser) findOldestRecord(ctx context.Context) (record.Micros, error) {
 	lake := e.env.Windows
 	root := sinkapi.DataRoot(lake.Prefix, lake.Identity.Tenant, lake.Identity.Queue)

@@ -18,8 +18,8 @@ const (
 	inputCopies = 3
 )
 
-// memoryNeeds is the memory of an Eraser, in bytes. The needs of files and manifests show only during the work. They are
-// remembered, so that a slice that could not get more memory is followed by one that reserves it from the start.
+// memoryNeeds is the memory of an Eraser, in bytes. The needs of files and manifests show only during the work. They
+// are remembered, so that a slice that could not get more memory is followed by one that reserves it from the start.
 type memoryNeeds struct{ base, manifest, codec int64 }
 
 func (m memoryNeeds) total() int64 {

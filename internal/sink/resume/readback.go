@@ -74,8 +74,8 @@ func readWindow(ctx context.Context, lake upload.Lake, k uint64, visit recordVis
 	return nil
 }
 
-// visitErased calls visit for the erased records of a window, and returns a visitor that skips them. An object may still
-// have them.
+// visitErased calls visit for the erased records of a window, and returns a visitor that skips them. An object may
+// still have them.
 func visitErased(
 	ctx context.Context, lake upload.Lake, summary *upload.ManifestReader, visit recordVisitor,
 ) (recordVisitor, error) {
