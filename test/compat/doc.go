@@ -9,6 +9,7 @@
 // trino_test.go runs the statements in a Trino server, and reads a table through a stand-in for Glue.
 // decimals_test.go reads decimals and dates in every engine, stored and computed by the views.
 // fill_test.go sums a column that was filled afterwards, in every engine.
+// erase_test.go counts and sums what erasures leave, in every engine.
 // federation_test.go reads a table through another catalog.
 // kafka_test.go reads the values of Kafka records through the views.
 // names_test.go reads queues whose names collide, under prefixes that look like Hive partitions.
