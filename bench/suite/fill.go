@@ -70,15 +70,35 @@ func measureStep(
 	}
 	defer p.Kill()
 
-	begin, cpu, idleMiB := time.Now(), cpuSeconds(p.PID()), p.Observed().PeakMiB
-	if err := work(ctx, p); err != nil {
+	idleMiB := p.Observed().PeakMiB
+	if s, err = timeStep(ctx, p, work); err != nil {
 		return s, err
 	}
+	s.MemoryMiB = p.Observed().PeakMiB - idleMiB
+	return s, p.Stop()
+}
+
+// timeStep returns the duration of a step, and the CPU time that the broker has used meanwhile.
+func timeStep(ctx context.Context, p *bench.Process, work step) (s bench.Sample, _ error) {
+	begin, cpu := time.Now(), cpuSeconds(p.PID())
+	err := work(ctx, p)
 	s.Seconds = time.Since(begin).Seconds()
 	s.CPUSeconds = cpuSeconds(p.PID()) - cpu
 	s.Cores = s.CPUSeconds / s.Seconds
-	s.MemoryMiB = p.Observed().PeakMiB - idleMiB
-	return s, p.Stop()
+	return s, err
+}
+
+// measureOnCopy measures a step of a broker that has a copy of dir, and mirrors to s.
+func (b *suite) measureOnCopy(
+	ctx context.Context, bin bench.Build, dir string, s *memoryStore, work step,
+) (bench.Sample, error) {
+	copied := filepath.Join(b.Work, "fill-run")
+	defer os.RemoveAll(copied)
+	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
+		return bench.Sample{}, err
+	}
+	syscall.Sync() // so that the kernel does not write the copy during the measurement
+	return measureStep(ctx, bin, copied, tableSettings(s), work)
 }
 
 // stepTrial returns a trial that measures a step. Each run gets a copy of dir, and the objects that s
@@ -87,13 +107,7 @@ func (b *suite) stepTrial(name, dir string, s *memoryStore, work step) bench.Tri
 	restore := s.snapshot()
 	run := func(ctx context.Context, bin bench.Build) (bench.Sample, error) {
 		restore()
-		copied := filepath.Join(b.Work, "fill-run")
-		defer os.RemoveAll(copied)
-		if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
-			return bench.Sample{}, err
-		}
-		syscall.Sync() // so that the kernel does not write the copy during the measurement
-		return measureStep(ctx, bin, copied, tableSettings(s), work)
+		return b.measureOnCopy(ctx, bin, dir, s, work)
 	}
 	return bench.Trial{Name: name, Shape: oneRecord, Reference: true, Run: run}
 }
@@ -104,15 +118,20 @@ func mirror(options string, records int) step {
 		if err := p.Configure(ctx, fillQueue, options); err != nil {
 			return err
 		}
-		return p.Wait(ctx, "the table has all records", func() (bool, error) {
-			time.Sleep(fillPollInterval)
-			sinks, err := p.Sinks(ctx)
-			if err != nil || len(sinks) == 0 || len(sinks[0].Queues) == 0 {
-				return false, err
-			}
-			return sinks[0].Queues[0].Iceberg.Records == records, nil
-		})
+		return waitForTable(ctx, p, records)
 	}
+}
+
+// waitForTable waits until the queue's table has exactly this many records.
+func waitForTable(ctx context.Context, p *bench.Process, records int) error {
+	return p.Wait(ctx, fmt.Sprintf("the table has %d records", records), func() (bool, error) {
+		time.Sleep(fillPollInterval)
+		sinks, err := p.Sinks(ctx)
+		if err != nil || len(sinks) == 0 || len(sinks[0].Queues) == 0 {
+			return false, err
+		}
+		return sinks[0].Queues[0].Iceberg.Records == records, nil
+	})
 }
 
 // fill is the step that adds the column, and waits until all files have it.
@@ -202,11 +221,15 @@ func (b *suite) smallFillTrials(ctx context.Context, s *memoryStore) ([]bench.Tr
 	windows := slices.Max(b.windows)
 	b.Logf("writing a table of %d small windows", windows)
 	dir := filepath.Join(b.Work, "fill-small")
-	settings := tableSettings(s).With(bench.Settings{"QUEEN_S3_DISCOVERY_INTERVAL_MS": "10"})
-	_, err := measureStep(ctx, b.builds[0], dir, settings, trickle(windows))
+	_, err := measureStep(ctx, b.builds[0], dir, trickleSettings(s), trickle(windows))
 
 	s.delay.Store(int64(bench.DistantLatency))
 	return []bench.Trial{b.stepTrial(b.smallFillName(), dir, s, fill)}, err
+}
+
+// trickleSettings are the settings of a broker that runs trickle.
+func trickleSettings(s *memoryStore) bench.Settings {
+	return tableSettings(s).With(bench.Settings{"QUEEN_S3_DISCOVERY_INTERVAL_MS": "10"})
 }
 
 // trickle returns the step that pushes single records until the table has about this many windows. A window
@@ -244,15 +267,15 @@ func (b *suite) fillRows(samples bench.Samples) (rows []row) {
 			cpu.Name += " beside DuckDB"
 			rows = append(rows, cpu.compare(duckdb.CPUSeconds, duckdbFillName))
 		}
-		rows = append(rows, b.fillTimeRow(samples, fillName).compare(duckdb.Seconds, duckdbFillName))
+		rows = append(rows, b.stepRow(samples, fillName).compare(duckdb.Seconds, duckdbFillName))
 	}
 	if b.selected(smallFillGroup) && len(samples[b.smallFillName()]) > 0 {
-		rows = append(rows, b.fillTimeRow(samples, b.smallFillName()))
+		rows = append(rows, b.stepRow(samples, b.smallFillName()))
 	}
 	return rows
 }
 
-func (b *suite) fillTimeRow(samples bench.Samples, name string) row {
+func (b *suite) stepRow(samples bench.Samples, name string) row {
 	s := samples.Summary(name)
 	return row{
 		Name:      name,

@@ -77,11 +77,12 @@ func main() {
 
 func parseOptions(args []string) (options, error) {
 	o := options{Settings: bench.Settings{}}
-	names := slices.Concat([]string{"table"}, tableGroups, []string{smallFillGroup})
+	names := slices.Concat([]string{"table"}, tableGroups, []string{smallFillGroup, smallEraseGroup})
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
 	windows := f.String("windows", "200,2000",
-		"the windows of each lake that -only lake reads, comma-separated; -only fill-windows takes the largest")
+		"the windows of each lake that -only lake reads, comma-separated; "+
+			"fill-windows and erase-windows take the largest")
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")

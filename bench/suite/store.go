@@ -124,6 +124,18 @@ func (s *memoryStore) size() (size int) {
 	return size
 }
 
+// find returns the objects whose key contains a text, in the order of their keys.
+func (s *memoryStore) find(text string) (objects [][]byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, key := range slices.Sorted(maps.Keys(s.objects)) {
+		if strings.Contains(key, text) {
+			objects = append(objects, s.objects[key])
+		}
+	}
+	return objects
+}
+
 // snapshot returns a function that brings back the current objects, and removes all others.
 func (s *memoryStore) snapshot() (restore func()) {
 	s.mu.Lock()

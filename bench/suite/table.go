@@ -13,7 +13,7 @@ import (
 // tableGroups are the parts of the default run, by the names that -only takes.
 var tableGroups = []string{
 	"jsonl", "parquet", "columns", "gzip", "scattered", "queues", "concurrency", "latency", "history",
-	"lake", "lake-queues", "fill",
+	"lake", "lake-queues", "fill", eraseGroup,
 }
 
 // The names of the table's trials.
@@ -217,24 +217,32 @@ func (b *suite) table(ctx context.Context) error {
 		trials = append(trials, reads...)
 	}
 
-	for _, fill := range []struct {
+	for _, rewrite := range []struct {
 		group  string
 		trials func(context.Context, *memoryStore) ([]bench.Trial, error)
-	}{{group: "fill", trials: b.fillTrials}, {group: smallFillGroup, trials: b.smallFillTrials}} {
-		if !b.selected(fill.group) {
+	}{
+		{group: "fill", trials: b.fillTrials},
+		{group: eraseGroup, trials: b.eraseTrials},
+		{group: smallFillGroup, trials: b.smallFillTrials},
+	} {
+		if !b.selected(rewrite.group) {
 			continue
 		}
 		s := newMemoryStore(everyKey)
 		defer s.Close()
-		fills, err := fill.trials(ctx, s)
+		rewrites, err := rewrite.trials(ctx, s)
 		if err != nil {
 			return err
 		}
-		trials = append(trials, fills...)
+		trials = append(trials, rewrites...)
 	}
 
 	// Report the rows measured so far, even if the run fails or is interrupted.
 	err := b.RunRounds(ctx, trials, b.builds, b.runs, b.deadline())
+	if err == nil && b.selected(smallEraseGroup) {
+		err = b.measureSmallErasures(ctx)
+	}
+
 	var rows [][]row
 	for _, bin := range b.builds {
 		rows = append(rows, b.tableRows(bin.Name, runtime.NumCPU()))
@@ -365,5 +373,5 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	rows = append(rows, smallWindowsRows(own)...)
 	usual := own.Summary(fewCheckpointsName).MBPerSecond
 	add(throughput(allCheckpointsName, 3).atLeast(0.95, usual, fewCheckpointsName))
-	return slices.Concat(rows, b.lakeRows(own), b.fillRows(own))
+	return slices.Concat(rows, b.lakeRows(own), b.fillRows(own), b.eraseRows(own))
 }
