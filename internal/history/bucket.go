@@ -255,7 +255,7 @@ func (h *History) oldest(q sinkstate.HistoryQueue) (value, error) {
 // listing does, because it shows which objects remain.
 //
 // A window whose objects an erasure has rewritten can outlive its successors. So it is served only if nothing is
-// missing between it and the next window that has an original object.
+// missing between it and the next window that has an original object, or if what is missing cannot have expired.
 func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ value, err error) {
 	k := q.First + uint64(sort.Search(int(q.Last+1-q.First), func(i int) bool {
 		if err != nil {
@@ -308,6 +308,11 @@ func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ v
 				k = h.passRewritten(q.QueueID, survivor.first, k)
 				continue
 			}
+			if survivor.first > 0 && isRewritten {
+				if isLost, err := h.cannotExpireBefore(ctx, q.Queue, &m, survivor.first); isLost || err != nil {
+					return survivor, err
+				}
+			}
 		}
 
 		survivor = value{}
@@ -316,6 +321,20 @@ func (h *History) findOldest(ctx context.Context, q sinkstate.HistoryQueue) (_ v
 		}
 	}
 	return oldestOr(value{first: k, time: never}), nil
+}
+
+// cannotExpireBefore returns m.CannotExpireBefore for an earlier window.
+func (h *History) cannotExpireBefore(ctx context.Context, queue string, m *lake.Manifest, k uint64) (bool, error) {
+	var manifests [2]lake.Object
+	for i, k := range []uint64{m.K, k} {
+		for o, err := range h.store.List(ctx, upload.ManifestKey(h.prefix, record.DefaultTenant, queue, k)) {
+			if err != nil {
+				return false, fmt.Errorf("list the manifest of window %d: %w", k, err)
+			}
+			manifests[i] = o
+		}
+	}
+	return m.CannotExpireBefore(manifests[0], manifests[1]), nil
 }
 
 // windowRange is the windows from first to last. The zero value has no window.

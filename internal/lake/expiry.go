@@ -19,7 +19,8 @@ import (
 // order.
 //
 // What an erasure has rewritten is younger than its window, and so does not count as that first data. If
-// window 3 was rewritten, and the windows 1, 2, 4 and 5 are gone, all five have expired.
+// window 3 was rewritten, and the windows 1, 2, 4 and 5 are gone, all five have expired. CannotExpireBefore is the
+// exception.
 func (r *Reader) DropExpired(ctx context.Context, q *QueueKeys, dropped record.Micros) error {
 	ks := slices.Sorted(maps.Keys(q.Manifests))
 	if len(ks) > 0 {
@@ -31,11 +32,13 @@ func (r *Reader) DropExpired(ctx context.Context, q *QueueKeys, dropped record.M
 	}
 
 	var isReadingAhead bool
+	var survivor uint64 // the first of the rewritten windows before k, if nothing is missing since then
 	for i := first; i < len(ks); i++ {
 		k := ks[i]
 		if q.MayOutliveSuccessors && k != ks[i-1]+1 {
 			q.Expired = k - 1
 			q.ExpiredEnd = 0
+			survivor = 0
 		}
 		q.MayOutliveSuccessors = false
 
@@ -49,10 +52,19 @@ func (r *Reader) DropExpired(ctx context.Context, q *QueueKeys, dropped record.M
 		}
 
 		q.Sink = m.Sink
-		if q.missingObjects(&m) > 0 {
+		missing := q.missingObjects(&m)
+		if survivor > 0 && missing == len(m.Objects) && m.End > dropped &&
+			m.CannotExpireBefore(q.Manifests[k], q.Manifests[survivor]) {
+			break
+		}
+		if missing > 0 {
 			q.Expired = k
 			q.ExpiredEnd = m.End
+			survivor = 0
+		} else if survivor == 0 && len(m.Erased) > 0 {
+			survivor = k
 		}
+
 		hasOriginal := slices.ContainsFunc(m.Objects, func(o DataObject) bool { return q.has(o) && !o.IsRewritten() })
 		if hasOriginal && m.End > dropped {
 			break
@@ -67,6 +79,14 @@ func (r *Reader) DropExpired(ctx context.Context, q *QueueKeys, dropped record.M
 
 	r.Expire(q, q.Expired)
 	return nil
+}
+
+// CannotExpireBefore reports whether the objects of m are too young for a lifecycle rule to delete them while those
+// of an earlier, rewritten window remain. That is so if they were all rewritten too, and not on an earlier day. own and
+// earlier are the two windows' manifests, which an erasure writes together with the objects.
+func (m *Manifest) CannotExpireBefore(own, earlier Object) bool {
+	hasOriginal := slices.ContainsFunc(m.Objects, func(o DataObject) bool { return !o.IsRewritten() })
+	return len(m.Objects) > 0 && !hasOriginal && !own.Modified.Before(earlier.Modified.Truncate(24*time.Hour))
 }
 
 // Expire counts the windows of q up to last as expired, and removes their keys from q.

@@ -99,6 +99,17 @@ func TestHistoryTreatsAWindowThatOutlivesItsSuccessorAsExpired(t *testing.T) {
 	}
 }
 
+func TestHistoryServesTheWindowsBeforeALostOneOfTheSameErasure(t *testing.T) {
+	rounds.Slow(t)
+	f := newHistoryFixture(t, leaseForJumps)
+	f.windows("0 1", "2 3", "4 5", "6")
+	f.removeAll(2)
+	f.eraseOffsets(0, 2, 4)
+	f.deleteObjects(f.object(3))
+	f.restart(f.settings...)
+	f.expectAll("1=1 3=3")
+}
+
 func TestErasureFreesCachedWindowsThatNobodyReads(t *testing.T) {
 	rounds.Slow(t)
 	f := newHistoryFixture(t, leaseForJumps)

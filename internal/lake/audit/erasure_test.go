@@ -397,3 +397,24 @@ func TestVerifyFromReadsOnlyTheRewrittenOldWindows(t *testing.T) {
 		t.Errorf("after a late upload: %q", problems)
 	}
 }
+
+func TestMissingRewrittenWindowHidesOnlyYoungerOnes(t *testing.T) {
+	eachLayout(t, func(t *testing.T, layout string) {
+		l := newErasableLake(layout, 4)
+		l.erase("a0 b0 a3 b3 a6 b6", func() {})
+		for _, o := range l.windows[2].Objects {
+			delete(l.memStore, o.Key)
+		}
+
+		for age, wantExpired := range map[time.Duration]int64{0: 0, time.Hour: 0, 24 * time.Hour: 3} {
+			noon := firstDay.Time().Truncate(24 * time.Hour).Add(12 * time.Hour)
+			store := &tableLake{memStore: l.memStore, modified: map[string]time.Time{
+				manifestKey(1): noon, manifestKey(2): noon, manifestKey(3): noon.Add(-age),
+			}}
+			s, problems, _ := auditOf(t, store, Options{})
+			if s.Expired != wantExpired || strings.Contains(problems, "does not exist") != (wantExpired == 0) {
+				t.Errorf("if the missing window was rewritten %s earlier: %s: %s", age, s, problems)
+			}
+		}
+	})
+}
