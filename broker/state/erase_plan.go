@@ -7,6 +7,7 @@ import (
 	"queen/internal/base/shell"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // ErasableQueue describes a queue of the default tenant whose records may be erased. It remains valid after the
@@ -98,6 +99,7 @@ func (r sinkReader) checkMirrored(sink sinkstate.Registration, q *queue) (commit
 		return 0, err
 	}
 	d, err := r.debtOf(q, s)
+	series := pointer.SeriesIn(sink.Location())
 
 	switch {
 	case err != nil:
@@ -111,7 +113,7 @@ func (r sinkReader) checkMirrored(sink sinkstate.Registration, q *queue) (commit
 	case s.Rewound:
 		return 0, sinkstate.Refusef("queue %q waits to be mirrored again: finish that as `queen status` explains, "+
 			"and then select the records again", name)
-	case pointer.K < pointer.SeriesIn(sink.Location()).First || pointer.K == 0:
+	case pointer.K < series.First && series.Origin != sinkapi.OriginResume: // a resume follows the lake's windows
 		return 0, sinkstate.Refusef("%s has no committed window of queue %q: run `queen sink flush %s`, and then "+
 			"select the records from that lake", sink.Lake, name, shell.Quote(name))
 	case d.emptied != retention.Forever:

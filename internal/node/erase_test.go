@@ -356,6 +356,9 @@ func TestResumeAfterARestoreFindsErasedRecords(t *testing.T) {
 	if text := f.call(200, "POST", protocol.ResumePath, `{}`); strings.Contains(text, `"error"`) {
 		t.Errorf("the resume fails: %s", text)
 	}
+	if found := f.erase("a1"); found.AlreadyErased != 1 { // before the queue's next window
+		t.Errorf("the repeated erasure found %+v", found)
+	}
 	f.windows("a5")
 	f.expectErased()
 }
