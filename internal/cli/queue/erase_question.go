@@ -42,13 +42,13 @@ func printLogImpact(w io.Writer, log sinkstate.LogImpact) {
 		return
 	}
 
-	fmt.Fprintf(w, "Log: %s will leave it: %d of the named ones, and every earlier record.\n",
+	fmt.Fprintf(w, "Log: %s will leave it: %d of the named ones, the rest of their pushes, and all earlier ones.\n",
 		human.Count(log.Leaving, "record"), log.Named)
 	if log.NotInLake > 0 {
 		fmt.Fprintf(w, "  The lake lacks %d of them (skipped or expired). THOSE ARE THEN GONE FOR GOOD.\n",
 			log.NotInLake)
 	} else if log.Leaving > log.Named {
-		fmt.Fprintln(w, "  The earlier records stay in the lake, but consumers can read them only from a history.")
+		fmt.Fprintln(w, "  The other records stay in the lake, but consumers can read them only from a history.")
 	}
 }
 

@@ -122,7 +122,7 @@ func (e *Eraser) download(ctx context.Context, key string, contents []upload.Con
 	if i < 0 {
 		f.close()
 		return nil, fileErrorf(key, "it is damaged: its SHA-256 differs from the one in its manifest; "+
-			"restore it, or delete it with all its records")
+			"restore it, or delete it with all its records, and then repair a table that lists it")
 	}
 	f.Content = contents[i]
 	return f, nil
