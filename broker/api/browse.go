@@ -165,6 +165,9 @@ func Browse(r *Request, columns ColumnsFunc) (body []byte, err error) {
 	}
 
 	err = b.walk()
+	if err == nil || errors.Is(err, errStopReading) {
+		err = b.addDeadLetters()
+	}
 	if errors.Is(err, record.ErrStaleRef) {
 		return nil, service.NewError(protocol.CodeTimeout,
 			"messages were removed while they were being read: try again")
@@ -185,6 +188,7 @@ type browser struct {
 	request *Request
 	extract func(payload []byte) []protocol.ColumnValue
 	resp    protocol.BrowseResponse
+	shown   []browseCursor // names each of resp.Messages
 
 	config  *state.QueueConfig
 	view    segment.View
@@ -492,6 +496,9 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 	}
 
 	b.resp.Messages = append(b.resp.Messages, messages...)
+	for _, offset := range offsets {
+		b.shown = append(b.shown, browseCursor{ts: h.TS, partition: h.Partition, offset: offset})
+	}
 	return nil
 }
 
@@ -516,15 +523,23 @@ func (b *browser) describe(
 		out.Status = "stored"
 	}
 
+	nameGroups(&out, p, nil)
+	return out
+}
+
+// nameGroups sets the groups that wait for a message, and those that have passed it. failed has the groups with a
+// dead letter of the message.
+func nameGroups(m *protocol.BrowsedMessage, p *partitionSnapshot, failed map[string]bool) {
+	m.PassedBy = protocol.GroupNames{}
+	m.WaitingFor = protocol.GroupNames{}
 	for _, g := range p.groups {
 		if g.kafka {
 			g.name += " (Kafka)"
 		}
-		if g.Next > offset {
-			addGroupName(&out.PassedBy, g.name)
-		} else {
-			addGroupName(&out.WaitingFor, g.name)
+		if g.Next <= m.Offset {
+			addGroupName(&m.WaitingFor, g.name)
+		} else if g.kafka || !failed[g.name] {
+			addGroupName(&m.PassedBy, g.name)
 		}
 	}
-	return out
 }

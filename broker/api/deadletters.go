@@ -147,6 +147,8 @@ type deadLetter struct {
 	at      state.Location
 	record  consume.Record
 	message segment.Message
+
+	groupDeleted bool
 }
 
 // loadLetter returns a dead letter of the caller, or nil.
@@ -160,6 +162,7 @@ func (s *server) loadLetter(r *Request, id consume.LetterID) (*deadLetter, error
 			if d.Letter, ok, err = consume.FindLetter(rd.Entries(), id); ok {
 				d.at, ok = rd.Locate(tenant, d.Partition)
 			}
+			d.groupDeleted = ok && rd.Consumers(d.at.Queue.ID).Group(d.Group) == nil
 			return err
 		})
 
@@ -320,6 +323,7 @@ func (s *server) writeLetter(r *Request, list *listStream, id consume.LetterID, 
 		ErrorMessage:  protocol.Text(d.Error),
 		RetryCount:    d.Retries,
 		FailedAt:      d.FailedAt.ISO(),
+		GroupDeleted:  d.groupDeleted,
 	}, payload, d.record.Flags)
 }
 

@@ -14,6 +14,8 @@ type BrowseResponse struct {
 	// Unreadable is the number of messages that this request has passed over, because an operator
 	// has given them up.
 	Unreadable int `json:"unreadable"`
+	// DeadLettersPartial means that the queue has too many dead letters to find those of all the messages.
+	DeadLettersPartial bool `json:"deadLettersPartial,omitempty"`
 	// Next is the cursor that continues the list. It is left out only at the end of the range.
 	Next string `json:"next,omitempty"`
 	// RemovedBefore is set if retention has removed a part of the rest of the range. The queue has
@@ -35,13 +37,21 @@ type BrowsedMessage struct {
 	Status        string `json:"status"`                // as in MessageInfo, or "stored" without a group
 
 	WaitingFor GroupNames `json:"waitingFor"`
-	PassedBy   GroupNames `json:"passedBy"`
+	PassedBy   GroupNames `json:"passedBy"` // without the groups that have a dead letter of the message
+	// DeadLetters has up to 5 dead letters of the message, newest first.
+	DeadLetters []BrowsedLetter `json:"deadLetters,omitempty"`
 
 	// Payload is the JSON text of the payload as a string, so that no parser rounds its numbers.
 	Payload   Text `json:"payload"`
 	Truncated bool `json:"truncated"` // Payload has only the first 8 KiB
 
 	Values []ColumnValue `json:"values"` // one for each column
+}
+
+// BrowsedLetter names a dead letter.
+type BrowsedLetter struct {
+	ID    string `json:"id"`
+	Group Text   `json:"group"`
 }
 
 // GroupNames counts some consumer groups, and names the first 5.
@@ -99,6 +109,7 @@ type DeadLetterInfo struct {
 	ErrorMessage  Text   `json:"errorMessage"`
 	RetryCount    int    `json:"retryCount"`
 	FailedAt      string `json:"failedAt"`
+	GroupDeleted  bool   `json:"groupDeleted,omitempty"` // the queue no longer has ConsumerGroup
 }
 
 // DeleteLettersResponse is the body of the routes that delete dead letters.

@@ -24,6 +24,7 @@ type Backlog struct {
 	// Relation is never Unregistered. With Excluded, the backlog is what is left of a deleted queue.
 	Relation sinkstate.Relation
 	Rewound  bool // the queue waits to be mirrored again
+	Stopped  bool // the queue is excluded now, but the lake has windows of it
 	// Options are those of the queue.
 	Options sinkstate.QueueOptions
 	// Committed is what the lake already has.
@@ -60,22 +61,33 @@ func (b Backlog) hasWork() bool {
 //
 // The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
 // so each Backlog is from some moment during the call.
-func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) (backlogs []Backlog, _ error) {
+func (s *State) Backlogs(tenant record.TenantID, sink sinkstate.Registration) ([]Backlog, error) {
+	backlogs, _, err := s.BacklogsAndStopped(tenant, sink)
+	return backlogs, err
+}
+
+// BacklogsAndStopped is like Backlogs, but also returns the queues with Backlog.Stopped.
+func (s *State) BacklogsAndStopped(
+	tenant record.TenantID, sink sinkstate.Registration,
+) (backlogs, stopped []Backlog, _ error) {
 	names, err := s.backlogNames(tenant, sink)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	for _, name := range names {
 		b, covered, err := s.backlog(tenant, sink, name)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if covered && (!b.Deleted || b.hasWork()) {
 			backlogs = append(backlogs, b)
 		}
+		if b.Stopped {
+			stopped = append(stopped, b)
+		}
 	}
-	return backlogs, nil
+	return backlogs, stopped, nil
 }
 
 // Abandoned returns the backlogs with records that a sink owes, in the queues that it would give up if its
@@ -220,6 +232,7 @@ func (s *State) backlog(
 		})
 		live := s.findQueue(tenant, name)
 		b.Deleted = live == nil || b.Relation == sinkstate.Excluded
+		b.Stopped = live != nil && b.Deleted && pointer.K > 0 && pointer.End > live.config.Created
 		if !b.Deleted {
 			queues = append(queues, live)
 			if b.Emptied, err = reader.oldestEmptied(live, sink.Name); err != nil {

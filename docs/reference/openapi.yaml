@@ -1502,6 +1502,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/tenant'}
         - {$ref: '#/components/parameters/requiredQueue'}
+        - name: sort
+          in: query
+          description: With consumerLag, up to 1,000 groups of each protocol are compared, instead of 50.
+          schema: {type: string, enum: [consumerLag]}
       responses:
         '200':
           description: The queue.
@@ -4010,6 +4014,9 @@ components:
           description: the typed columns that the sink would write now
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Column'}
+        deadLettersPartial:
+          description: DeadLettersPartial means that the queue has too many dead letters to find those of all the messages.
+          type: boolean
         examined:
           description: Examined is the number of messages that this request has listed, or has read and found not to match.
           type: integer
@@ -4030,6 +4037,11 @@ components:
         unreadable:
           description: Unreadable is the number of messages that this request has passed over, because an operator has given them up.
           type: integer
+    api.BrowsedLetter:
+      description: BrowsedLetter names a dead letter.
+      type: object
+      required: [id, group]
+      properties: {group: {type: string}, id: {type: string}}
     api.BrowsedMessage:
       description: BrowsedMessage is a message in the console's browser.
       type: object
@@ -4046,9 +4058,15 @@ components:
         - values
       properties:
         createdAt: {type: string}
+        deadLetters:
+          description: DeadLetters has up to 5 dead letters of the message, newest first.
+          type: array
+          items: {$ref: '#/components/schemas/api.BrowsedLetter'}
         offset: {type: integer, format: int64}
         partition: {type: string}
-        passedBy: {$ref: '#/components/schemas/api.GroupNames'}
+        passedBy:
+          $ref: '#/components/schemas/api.GroupNames'
+          description: without the groups that have a dead letter of the message
         payload:
           description: Payload is the JSON text of the payload as a string, so that no parser rounds its numbers.
           type: string
@@ -4139,6 +4157,7 @@ components:
         data: {$ref: '#/components/schemas/Data'}
         errorMessage: {type: string}
         failedAt: {type: string}
+        groupDeleted: {description: the queue no longer has ConsumerGroup, type: boolean}
         id: {type: string}
         kafka: {$ref: '#/components/schemas/KafkaRecord'}
         messageId: {type: string}
@@ -5597,6 +5616,9 @@ components:
         lagPartial:
           description: 'LagPartial means that a group may be further behind than Slowest says: its lag is unknown in some partition, or the queue has too many groups to compare.'
           type: boolean
+        leftInLake:
+          $ref: '#/components/schemas/sinkapi.Totals'
+          description: LeftInLake is what the lake has of a queue that was mirrored, and has been stopped for good.
         messages:
           description: 'the queue''s depth: records that the broker has'
           type: integer
@@ -5640,7 +5662,7 @@ components:
           description: FillAdvice says what to do if a column has NeedsFill, and no fill is running.
           type: string
         groups:
-          description: the first 50 by name, and then the first 50 Kafka groups
+          description: those that were compared, the largest lag first
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
         lakeRecords:
@@ -5660,7 +5682,7 @@ components:
           description: SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the sink started at "latest". Records from before that time are not mirrored.
           type: string
         sql:
-          description: SQL is a script for DuckDB's prompt that queries the view of DDLCommand. The keys in both are placeholders. It is empty unless the node that responded runs a sink for the queue.
+          description: SQL is a script for DuckDB's prompt that queries the view of DDLCommand. The keys in both are placeholders. It is empty unless the node that responded runs a sink that has or had the queue.
           type: string
     console.QueuePage:
       description: QueuePage is the body of GET queues.
@@ -5781,10 +5803,17 @@ components:
     console.Window:
       description: Window summarizes a manifest. If the manifest cannot be read, only K and Error are set.
       type: object
-      required: [k, start, end, records, bytes, objects, partitions, lost]
+      required: [k, start, end, records, bytes, objects, partitions, lost, erased]
       properties:
-        bytes: {description: 'stored, after compression', type: integer, format: int64}
+        bytes:
+          description: the current size of the objects, after compression
+          type: integer
+          format: int64
         end: {type: string}
+        erased:
+          description: records that the manifest lists as erased
+          type: integer
+          format: int64
         error: {type: string}
         k: {type: integer, minimum: 0}
         lost:
@@ -5793,8 +5822,12 @@ components:
           format: int64
         objects: {type: integer}
         partitions: {type: integer}
-        records: {type: integer, format: int64}
+        records: {description: without the erased ones, type: integer, format: int64}
         start: {type: string}
+        unremoved:
+          description: Unremoved counts the erased records that the objects may still have.
+          type: integer
+          format: int64
     console.WindowDetail:
       description: WindowDetail is the body of GET window.
       type: object
@@ -5809,9 +5842,9 @@ components:
         manifestTruncated: {type: boolean}
         manifestUrl: {type: string}
         records:
-          description: the first 20 records
+          description: the first 20 records, without erased ones
           type: array
-          items: {$ref: '#/components/schemas/lake.PreviewRecord'}
+          items: {$ref: '#/components/schemas/console.WindowRecord'}
         recordsError: {description: why Records is incomplete, type: string}
         window: {$ref: '#/components/schemas/console.Window'}
     console.WindowList:
@@ -5827,6 +5860,22 @@ components:
           description: newest first
           type: array
           items: {$ref: '#/components/schemas/console.Window'}
+    console.WindowRecord:
+      description: WindowRecord is a record of a window.
+      type: object
+      required: [partition, offset, transactionId, ts, payload, truncated]
+      properties:
+        catCommand:
+          description: CatCommand is a shell command that prints the whole record. It is set only if the payload is truncated.
+          type: string
+        offset: {type: integer, format: int64}
+        partition: {type: string}
+        payload:
+          description: the stored text, so that no client parses and rounds it
+          type: string
+        transactionId: {type: string}
+        truncated: {description: Payload has only the first 8 KiB, type: boolean}
+        ts: {type: string}
     controlplane.ClusterInfo:
       description: ClusterInfo is a cluster as it is returned.
       type: object
@@ -6105,19 +6154,6 @@ components:
         queues: {type: integer}
         quotas: {$ref: '#/components/schemas/controlplane.QuotaUsage'}
         stored: {$ref: '#/components/schemas/controlplane.StoredUsage'}
-    lake.PreviewRecord:
-      description: PreviewRecord is a record with the beginning of its payload.
-      type: object
-      required: [partition, offset, transactionId, ts, payload, truncated]
-      properties:
-        offset: {type: integer, format: int64}
-        partition: {type: string}
-        payload:
-          description: the stored text, so that no client parses and rounds it
-          type: string
-        transactionId: {type: string}
-        truncated: {description: Payload has only the first 8 KiB, type: boolean}
-        ts: {type: string}
     raftnode.Member:
       description: Member is one node of a Membership. Values that only the leader knows are null on other nodes.
       type: object

@@ -18,6 +18,7 @@ import (
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // A sink reports only the queues that it runs, and forgets its losses when it restarts. So what the
@@ -71,6 +72,7 @@ type sinkCheck struct {
 	paused       bool
 	takeover     sinkstate.Takeover
 	backlogs     []state.Backlog
+	stopped      []state.Backlog   // queues that are no longer mirrored, but have windows
 	losses       []state.LossTally // records that the lake lacks
 	exclusions   []state.LossTally // records that only the tables lack
 	emptied      []state.LossTally // windows that the bucket has lost
@@ -140,7 +142,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 			sink.registration = &r
 			sink.paused = paused[sink.tenant]
 			sink.takeover = takeovers[r.Name]
-			if sink.backlogs, err = st.Backlogs(tenant, r); err != nil {
+			if sink.backlogs, sink.stopped, err = st.BacklogsAndStopped(tenant, r); err != nil {
 				return nil, err
 			}
 			sink.findPauses(st)
@@ -260,6 +262,7 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 	now = max(now, check.at)
 	s.running = map[record.TenantID]*runningSink{}
 	s.pauses = map[QueueKey]pausedQueue{}
+	s.stoppedLakes = map[QueueKey]*sinkapi.Totals{}
 
 	running := runningSinks(reports)
 	shown := map[sinkKey]*Sink{}
@@ -394,6 +397,9 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 	sink.RecordsLost = countRecords(s.losses)
 
 	sink.Lake = &LakeSum{}
+	for _, b := range s.stopped {
+		sink.Lake.add(b.Committed)
+	}
 	for _, b := range s.backlogs {
 		if !b.Deleted {
 			sink.Lake.add(b.Committed)
@@ -427,6 +433,10 @@ func (s *Snapshot) addBacklogs(
 ) {
 	if s.mirrors[c.tenant] == nil {
 		s.mirrors[c.tenant] = map[string]*Mirror{}
+	}
+
+	for _, b := range c.stopped {
+		s.stoppedLakes[QueueKey{Tenant: c.tenant, Queue: b.Queue}] = new(b.Committed)
 	}
 
 	for _, b := range c.backlogs {

@@ -17,6 +17,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (
@@ -37,13 +38,16 @@ const (
 
 // Snapshot is the state of the cluster and of all tenants. It is immutable.
 type Snapshot struct {
-	taken    time.Time
-	Nodes    []Node
-	Sinks    []*Sink                                // sorted by tenant
-	mirrors  map[record.TenantID]map[string]*Mirror // by tenant and queue
-	running  map[record.TenantID]*runningSink       // by tenant; the registered sinks that a node runs
-	stopped  map[record.TenantID]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
-	pauses   map[QueueKey]pausedQueue
+	taken   time.Time
+	Nodes   []Node
+	Sinks   []*Sink                                // sorted by tenant
+	mirrors map[record.TenantID]map[string]*Mirror // by tenant and queue
+	running map[record.TenantID]*runningSink       // by tenant; the registered sinks that a node runs
+	stopped map[record.TenantID]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
+	pauses  map[QueueKey]pausedQueue
+
+	stoppedLakes map[QueueKey]*sinkapi.Totals // see LeftInLake
+
 	Problems []Problem // the most urgent first
 
 	noLeader  *Problem      // the problem that stops the whole cluster, or nil
@@ -129,6 +133,9 @@ func (s *Snapshot) Mirror(queue *state.QueueConfig) *Mirror {
 	}
 	return m
 }
+
+// LeftInLake returns what the lake has of a queue that has been stopped for good, and nil for any other queue.
+func (s *Snapshot) LeftInLake(queue QueueKey) *sinkapi.Totals { return s.stoppedLakes[queue] }
 
 // catchUp waits until this node has applied what the leader has. Otherwise the node might miss a
 // registration, a loss or an acknowledgement.

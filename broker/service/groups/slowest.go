@@ -18,6 +18,11 @@ const (
 	maxComparedGroups = 1000
 )
 
+// ComparedGroups returns how many groups one request may compare in a queue with that many partitions.
+func ComparedGroups(partitions int) int {
+	return min(max(comparedPositions/max(partitions, 1), minComparedGroups), maxComparedGroups)
+}
+
 // SlowestGroup is the result of Reader.Slowest.
 type SlowestGroup struct {
 	Name string // "" if the queue has no Queen group
@@ -39,7 +44,7 @@ func (r Reader) Slowest(ctx context.Context, queue record.QueueID) (slowest Slow
 			return nil
 		}
 
-		limit = min(max(comparedPositions/max(rd.PartitionCount(queue), 1), minComparedGroups), maxComparedGroups)
+		limit = ComparedGroups(rd.PartitionCount(queue))
 		for _, g := range rd.Consumers(queue).Groups() {
 			slowest.Name = cmp.Or(slowest.Name, g.Name)
 			if b, ok := g.OldestBacklog(); ok {
