@@ -4,6 +4,7 @@ import (
 	"queen/internal/health"
 	"queen/internal/lake"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/stages/typed"
 )
 
@@ -56,6 +57,8 @@ type Queue struct {
 	Slowest     *Group         `json:"slowest"` // the group with the largest lag; null without groups
 	Mirror      *health.Mirror `json:"mirror"`  // null if no sink mirrors the queue
 
+	// LeftInLake is what the lake has of a queue that was mirrored, and has been stopped for good.
+	LeftInLake *sinkapi.Totals `json:"leftInLake,omitempty"`
 	// LagPartial means that a group may be further behind than Slowest says: its lag is unknown in some
 	// partition, or the queue has too many groups to compare.
 	LagPartial bool `json:"lagPartial,omitempty"`
@@ -108,12 +111,12 @@ type GroupPartition struct {
 // QueueDetail is the body of GET queue.
 type QueueDetail struct {
 	Queue   Queue    `json:"queue"`
-	Groups  []Group  `json:"groups"` // the first 50 by name, and then the first 50 Kafka groups
+	Groups  []Group  `json:"groups"` // those that were compared, the largest lag first
 	Options []Option `json:"options"`
 	// CreatedAt tells the queue from a deleted one with the same name.
 	CreatedAt string `json:"createdAt"`
 	// SQL is a script for DuckDB's prompt that queries the view of DDLCommand. The keys in both are
-	// placeholders. It is empty unless the node that responded runs a sink for the queue.
+	// placeholders. It is empty unless the node that responded runs a sink that has or had the queue.
 	SQL string `json:"sql"`
 	// DDLCommand is a shell command that saves a DuckDB view of all the queue's objects in views.sql. It
 	// is set if SQL is.
@@ -211,23 +214,33 @@ type Window struct {
 	Error      string `json:"error,omitempty"`
 	Start      string `json:"start"`
 	End        string `json:"end"`
-	Records    int64  `json:"records"`
-	Bytes      int64  `json:"bytes"` // stored, after compression
+	Records    int64  `json:"records"` // without the erased ones
+	Bytes      int64  `json:"bytes"`   // the current size of the objects, after compression
 	Objects    int    `json:"objects"`
 	Partitions int    `json:"partitions"`
-	Lost       int64  `json:"lost"` // records removed before the sink read them
+	Lost       int64  `json:"lost"`   // records removed before the sink read them
+	Erased     int64  `json:"erased"` // records that the manifest lists as erased
+	// Unremoved counts the erased records that the objects may still have.
+	Unremoved int64 `json:"unremoved,omitempty"`
 }
 
 // WindowDetail is the body of GET window.
 type WindowDetail struct {
-	Window            Window               `json:"window"`
-	Last              uint64               `json:"last"`
-	ManifestURL       string               `json:"manifestUrl"`
-	Manifest          string               `json:"manifest"` // the manifest's text, up to 64 KiB
-	ManifestTruncated bool                 `json:"manifestTruncated"`
-	Records           []lake.PreviewRecord `json:"records"`                // the first 20 records
-	FromLog           bool                 `json:"fromLog"`                // Records come from the log, not the bucket
-	RecordsError      string               `json:"recordsError,omitempty"` // why Records is incomplete
+	Window            Window         `json:"window"`
+	Last              uint64         `json:"last"`
+	ManifestURL       string         `json:"manifestUrl"`
+	Manifest          string         `json:"manifest"` // the manifest's text, up to 64 KiB
+	ManifestTruncated bool           `json:"manifestTruncated"`
+	Records           []WindowRecord `json:"records"`                // the first 20 records, without erased ones
+	FromLog           bool           `json:"fromLog"`                // Records come from the log, not the bucket
+	RecordsError      string         `json:"recordsError,omitempty"` // why Records is incomplete
 	// CatCommand is a shell command that prints all records of the window.
+	CatCommand string `json:"catCommand,omitempty"`
+}
+
+// WindowRecord is a record of a window.
+type WindowRecord struct {
+	lake.PreviewRecord
+	// CatCommand is a shell command that prints the whole record. It is set only if the payload is truncated.
 	CatCommand string `json:"catCommand,omitempty"`
 }

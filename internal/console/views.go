@@ -22,7 +22,11 @@ import (
 	"queen/stages/sinkapi"
 )
 
-const maxGroups = 50 // limits QueueDetail.Groups
+const (
+	// maxGroups is how many groups of each protocol a view measures, unless it is sorted by byConsumerLag.
+	maxGroups     = 50
+	byConsumerLag = "consumerLag"
+)
 
 // Overview returns the verdict, with the problems, the nodes and the sinks.
 func (c *Console) Overview(ctx context.Context, req Request) (Overview, error) {
@@ -135,6 +139,9 @@ func (c *Console) listQueue(s *health.Snapshot, config *state.QueueConfig) liste
 		Mirror:   c.mirror(s, config),
 		Problems: append([]health.Problem{}, s.QueueProblems[key]...),
 	}
+	if q.Mirror == nil {
+		q.LeftInLake = s.LeftInLake(key)
+	}
 	q.PushRate, q.ConsumeRate = c.monitor.Rates(key)
 	return listedQueue{Queue: q, config: config}
 }
@@ -191,8 +198,11 @@ func (q listedQueue) lakeLag() float64 {
 	return *q.Mirror.LagSeconds
 }
 
-// inLake returns what the lake has of the queue. Both totals are -1 if the queue is not mirrored.
+// inLake returns what the lake has of the queue. Both totals are -1 if the queue is in no lake.
 func (q listedQueue) inLake() sinkapi.Totals {
+	if q.LeftInLake != nil {
+		return *q.LeftInLake
+	}
 	if q.Mirror == nil || q.Mirror.Lake == nil {
 		return sinkapi.Totals{Records: -1, Bytes: -1}
 	}
@@ -236,7 +246,7 @@ func queueOrders() orders[listedQueue] {
 	all := quickQueueOrders()
 	all["depth"] = largestFirst(func(q listedQueue) int64 { return q.Messages })
 	all["disk"] = largestFirst(func(q listedQueue) int64 { return q.DiskBytes })
-	all["consumerLag"] = largestFirst(listedQueue.consumerLag)
+	all[byConsumerLag] = largestFirst(listedQueue.consumerLag)
 	all["deadLetters"] = largestFirst(func(q listedQueue) int64 { return q.DeadLetters })
 	return all
 }
@@ -303,7 +313,15 @@ func (c *Console) findQueues(ctx context.Context, req Request) (found []listedQu
 	return found, err
 }
 
-// describeQueue returns the details of a queue, its first 50 groups and its first 50 Kafka groups.
+// groupLimit returns how many groups of each protocol a request measures in a queue with that many partitions.
+func groupLimit(req Request, partitions int) int {
+	if req.Sort != byConsumerLag {
+		return maxGroups
+	}
+	return max(maxGroups, groups.ComparedGroups(partitions))
+}
+
+// describeQueue returns the details of a queue, and the first groupLimit groups of each protocol.
 // Of these groups, only the Kafka groups are measured.
 func (c *Console) describeQueue(
 	ctx context.Context, req Request, listed listedQueue,
@@ -330,7 +348,7 @@ func (c *Console) describeQueue(
 		q.DeadLetters = consumers.NumDeadLetters()
 		q.GroupCount = len(consumers.Groups())
 
-		for _, g := range consumers.Groups()[:min(q.GroupCount, maxGroups)] {
+		for _, g := range consumers.Groups()[:min(q.GroupCount, groupLimit(req, q.Partitions))] {
 			groups = append(groups, Group{Name: g.Name})
 		}
 		return nil
@@ -355,9 +373,13 @@ func (c *Console) describeQueue(
 	q.Messages = messages
 	if q.GroupCount > 0 {
 		q.Slowest = &group
+		if !slices.Contains(groups, Group{Name: group.Name}) {
+			groups = append(groups, Group{Name: group.Name})
+		}
 	}
 
-	names, total, err := c.groupReader(config).Offsets(config.Tenant).Groups(ctx, config.ID, maxGroups)
+	offsets := c.groupReader(config).Offsets(config.Tenant)
+	names, total, err := offsets.Groups(ctx, config.ID, groupLimit(req, q.Partitions))
 	q.GroupCount += total
 	q.LagPartial = slowest.Partial || total > len(names)
 	for _, name := range names {
@@ -462,8 +484,11 @@ func (c *Console) Queue(ctx context.Context, req Request) (QueueDetail, error) {
 		}
 		out.Groups = append(out.Groups, g)
 	}
+	slices.SortStableFunc(out.Groups, func(a, b Group) int {
+		return cmp.Or(cmp.Compare(b.Lag, a.Lag), cmp.Compare(b.PartitionsWithUnknownLag, a.PartitionsWithUnknownLag))
+	})
 
-	if cfg, _ := c.opts.Sinks.Bucket(req.Tenant); cfg != nil && q.Mirror != nil {
+	if cfg, _ := c.opts.Sinks.Bucket(req.Tenant); cfg != nil && (q.Mirror != nil || q.LeftInLake != nil) {
 		keys := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue))
 		// Ignore the error: the reads above have just shown that the state works.
 		entries, _ := c.opts.Broker.LocalKV(req.Tenant).Entries(ctx, []string{keys.Start()})

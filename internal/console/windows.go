@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"queen/broker/protocol"
 	"queen/broker/service"
 	"queen/commit"
+	"queen/internal/base/shell"
 	"queen/internal/config"
 	"queen/internal/health"
 	"queen/internal/lake"
@@ -158,7 +160,7 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 			Window:      window,
 			Last:        l.last,
 			ManifestURL: "s3://" + l.cfg.Bucket + "/" + l.manifestKey(k),
-			Records:     []lake.PreviewRecord{},
+			Records:     []WindowRecord{},
 		}
 		if manifest == nil {
 			return out, err
@@ -167,12 +169,13 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 		// The browser indents the text. Here, 4 MiB of nested lists could grow to gigabytes.
 		out.Manifest = strings.ToValidUTF8(string(text[:min(len(text), maxManifestShown)]), "")
 		out.ManifestTruncated = len(text) > maxManifestShown
-		// A window without records only lists lost records or new columns. Its queue may have been deleted.
-		if manifest.Records == 0 {
+		// A window without records only lists lost or erased records, or new columns. Its queue may have been deleted.
+		if window.Records == 0 {
 			return out, nil
 		}
 
-		out.CatCommand = c.lakeCommand("cat", l.cfg, l.queue) + " --from " + window.Start + " --to " + window.End
+		cat := c.lakeCommand("cat", l.cfg, l.queue)
+		out.CatCommand = cat + " --from " + window.Start + " --to " + window.End
 
 		// A crafted file can make the Parquet library allocate gigabytes. So the broker never
 		// parses Parquet from a bucket that a tenant controls, and reads the preview from the log
@@ -183,7 +186,7 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 			read = l.recordsFromLog
 		}
 		records, err := read(ctx, manifest)
-		out.Records = append(out.Records, records...)
+		out.Records = shownRecords(records, manifest.Erased, cat)
 		if err != nil {
 			out.RecordsError = fmt.Sprintf("%.1000v", err)
 		}
@@ -191,8 +194,31 @@ func (c *Console) Window(ctx context.Context, req Request) (WindowDetail, error)
 	})
 }
 
+// shownRecords leaves out the erased records, which an object has until the erasure replaces it. cat is the
+// command that prints the queue's records.
+func shownRecords(records []lake.PreviewRecord, erased record.Runs, cat string) []WindowRecord {
+	shown := []WindowRecord{}
+	for _, r := range records {
+		at, err := time.Parse(time.RFC3339, r.TS)
+		ts := record.Micros(at.UnixMicro())
+		if erased.Has(r.Partition, ts, r.Offset) || (err != nil && len(erased) > 0) {
+			continue
+		}
+
+		w := WindowRecord{PreviewRecord: r}
+		if r.Truncated && err == nil { // the records of a push have the same timestamp
+			w.CatCommand = fmt.Sprintf(`%s --partition %s --from %s --to %s | grep -F ',"offset":%d,"transactionId":'`,
+				cat, shell.Quote(r.Partition), ts.ISO(), (ts + 1).ISO(), r.Offset)
+		}
+		shown = append(shown, w)
+	}
+	return shown
+}
+
 func (l queueLake) recordsFromBucket(ctx context.Context, m *upload.Manifest) (records []lake.PreviewRecord, _ error) {
-	for _, object := range m.Objects[:min(len(m.Objects), previewRecords)] {
+	isEmptied := func(o upload.Object) bool { return o.Records == 0 || (o.Next != nil && o.Next.Records == 0) }
+	objects := slices.DeleteFunc(slices.Clone(m.Objects), isEmptied)
+	for _, object := range objects[:min(len(objects), previewRecords)] {
 		more, err := l.preview(ctx, m, object, previewRecords-len(records))
 		records = append(records, more...)
 		if err != nil || len(records) == previewRecords {
@@ -291,7 +317,24 @@ func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Ma
 	for _, lost := range m.Lost {
 		w.Lost += lost.To - lost.From + 1
 	}
+	if len(m.Erased) > 0 {
+		w.subtractErased(m)
+	}
 	return w, m, text, nil
+}
+
+// subtractErased replaces the totals of a manifest, which stay as they were committed, with the current ones.
+func (w *Window) subtractErased(m *upload.Manifest) {
+	w.Erased = m.Erased.Records()
+	w.Records = max(m.Records-w.Erased, 0)
+
+	var stored int64
+	w.Bytes = 0
+	for _, o := range m.Objects {
+		w.Bytes += o.Bytes
+		stored += o.Records
+	}
+	w.Unremoved = max(stored-w.Records, 0)
 }
 
 // preview returns up to n records from the beginning of an object.
@@ -304,8 +347,11 @@ func (l queueLake) preview(
 	}
 
 	if m.Format == "parquet" {
-		reader := objectReaderAt{ctx: ctx, lake: l, key: object.Key}
-		return lake.PreviewParquet(reader, object.Bytes, m.Compression, n)
+		size, err := l.sizeOf(ctx, object)
+		if err != nil {
+			return nil, err
+		}
+		return lake.PreviewParquet(objectReaderAt{ctx: ctx, lake: l, key: object.Key}, size, m.Compression, n)
 	}
 
 	body, err := l.client.Open(ctx, object.Key)
@@ -314,6 +360,18 @@ func (l queueLake) preview(
 	}
 	defer body.Close()
 	return lake.PreviewJSONL(body, m.Compression, n)
+}
+
+// sizeOf asks the store if the manifest names several contents, because an erasure may be replacing the object.
+func (l queueLake) sizeOf(ctx context.Context, object upload.Object) (int64, error) {
+	if len(object.Contents()) == 1 {
+		return object.Bytes, nil
+	}
+	size, found, err := l.client.Head(ctx, object.Key)
+	if err == nil && !found {
+		return 0, errors.New("an object has expired or was deleted")
+	}
+	return size, l.forCaller(err)
 }
 
 type objectReaderAt struct {

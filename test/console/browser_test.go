@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -163,6 +164,21 @@ func (p *page) clipboard() string {
 	p.do(chromedp.KeyEvent("v", chromedp.KeyModifiers(chromedp.ModifierCtrl)))
 	p.waitFor("pasted !== null")
 	return p.eval("pasted")
+}
+
+// copied returns what the Copy buttons within a selector copy. A page shows invisible characters as escapes.
+func (p *page) copied(selector string) (texts []string) {
+	p.t.Helper()
+	list := p.eval(`(() => {
+		const texts = [];
+		navigator.clipboard.writeText = async (text) => texts.push(text);
+		document.querySelectorAll(%q).forEach((button) => button.click());
+		return JSON.stringify(texts);
+	})()`, selector+" .code button")
+	if err := json.Unmarshal([]byte(list), &texts); err != nil {
+		p.t.Fatalf("the buttons copy %s: %v", list, err)
+	}
+	return texts
 }
 
 // layoutFaults is a JavaScript expression that lists what is wrong with the layout: something that

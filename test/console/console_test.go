@@ -96,39 +96,36 @@ func expectProblem(p *page, b *harness.Broker, title, advice string) {
 	expectStatus(p.t, b, 1, "(?s)^Unhealthy: 1 problem\n\nERROR: "+title+".*What to do:.*"+advice)
 }
 
+// runShell runs a command in a shell without any setting, and returns its output.
+func runShell(t *testing.T, dir, command, input string) []byte {
+	t.Helper()
+	bins, _ := harness.Build()
+	cmd := exec.Command("sh", "-ec", command)
+	cmd.Dir = dir
+	path := filepath.Dir(bins.Queen) + ":" + filepath.Dir(bins.Python) + ":/usr/bin:/bin"
+	cmd.Env = []string{"PATH=" + path, "HOME=" + dir}
+	cmd.Stdin = strings.NewReader(input)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s\n%s\n%v: %.1000s", command, input, err, &stderr)
+	}
+	return out
+}
+
 // followQuerySteps follows the two steps of a queue's page, in a shell without any setting. It returns the
 // results of the two queries: the count, and the rows.
 func followQuerySteps(p *page, gateway *harness.Gateway) (count int, rows []map[string]any) {
 	p.t.Helper()
 	p.expect("#sql", "<SECRET_KEY>.*queen lake ddl.*<SECRET_KEY>.*SELECT")
-	bins, _ := harness.Build()
 	dir := p.t.TempDir()
-	run := func(command, input string) []byte {
-		cmd := exec.Command("sh", "-ec", command)
-		cmd.Dir = dir
-		cmd.Env = []string{"PATH=" + filepath.Dir(bins.Queen) + ":" + filepath.Dir(bins.Python), "HOME=" + dir}
-		cmd.Stdin = strings.NewReader(input)
-		var stderr strings.Builder
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			p.t.Fatalf("%s\n%s\n%v: %.1000s", command, input, err, &stderr)
-		}
-		return out
+	steps := p.copied("#sql")
+	if len(steps) != 2 {
+		p.t.Fatalf("the buttons copy %q", steps)
 	}
-
-	// The page shows invisible characters as escapes, so the test takes what the buttons copy.
-	var steps []string
-	copied := p.eval(`(() => {
-		const texts = [];
-		navigator.clipboard.writeText = async (text) => texts.push(text);
-		document.querySelectorAll("#sql button").forEach((button) => button.click());
-		return JSON.stringify(texts);
-	})()`)
-	if err := json.Unmarshal([]byte(copied), &steps); err != nil || len(steps) != 2 {
-		p.t.Fatalf("the buttons copy %s: %v", copied, err)
-	}
-	run(strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey).Replace(steps[0]), "")
+	keys := strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey)
+	runShell(p.t, dir, keys.Replace(steps[0]), "")
 
 	// The machine may lack DuckDB's extension for S3, so the view reads the S3 server's directory.
 	file := filepath.Join(dir, "views.sql")
@@ -143,7 +140,7 @@ func followQuerySteps(p *page, gateway *harness.Gateway) (count int, rows []map[
 
 	var counts []map[string]int
 	script = strings.Replace(script, "SELECT * ", "SELECT * REPLACE (payload::VARCHAR AS payload) ", 1)
-	out := run("duckdb -bail -json", script)
+	out := runShell(p.t, dir, "duckdb -bail -json", script)
 	results := json.NewDecoder(strings.NewReader(string(out)))
 	if results.Decode(&counts) != nil || len(counts) != 1 || results.Decode(&rows) != nil {
 		p.t.Fatalf("%s\n%.1000s", script, out)

@@ -20,6 +20,15 @@ func failMessage(t *testing.T, b *harness.Broker, payload string) {
 		popped.Messages[0].PartitionID, popped.Messages[0].TransactionID), nil)
 }
 
+// failForBilling makes the group "billing" reject its next message of the queue "orders".
+func failForBilling(t *testing.T, b *harness.Broker) {
+	t.Helper()
+	m := pop(t, b, "?batch=1")[0]
+	call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(
+		`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
+		m.PartitionID, m.TransactionID), nil)
+}
+
 func TestListOfDeadLettersIsEmptyOnlyIfThereAreNone(t *testing.T) {
 	b := harness.StartBroker(t, dataDir(t), nil)
 	p := openPage(t, b.URL+"/#/dead-letters")
@@ -129,10 +138,7 @@ func TestLastPageOfLargeDeadLettersHasNoNextPage(t *testing.T) {
 func TestErrorsNameTheFieldsOfTheirForm(t *testing.T) {
 	const forms = `a time such as 2026-10-03 06:00, or an age such as 90s, 15m, 2h or 7d\.$`
 	b, p := openOrders(t, nil, "")
-	m := pop(t, b, "?batch=1")[0]
-	call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(
-		`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
-		m.PartitionID, m.TransactionID), nil)
+	failForBilling(t, b)
 
 	p.eval(`location.hash = "/group?queue=orders&group=billing"`)
 	for _, text := range []string{"start", "2 h"} {
@@ -156,4 +162,69 @@ func TestErrorsNameTheFieldsOfTheirForm(t *testing.T) {
 	p.expect(".notice", "^Replayed")
 	p.activate("the queue's groups") // and not the deleted group
 	p.waitFor(`location.hash.startsWith("#/consumers?queue=")`)
+}
+
+func TestMessageLeadsToItsDeadLetter(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	failMessage(t, b, `"first"`)
+	failMessage(t, b, `"second"`)
+	pop(t, b, "?batch=2&autoAck=true")
+
+	p := openPage(t, b.URL+"/#/messages?queue=orders&order=oldest")
+	p.expect(`[data-label="Status"]`, "^Dead letter Dead letter$")
+	p.activate(`"first"`)
+	p.expect(".record", `Dead letter of \(no group name\) Passed by billing$`)
+	p.screenshot("message-dead-letter")
+	p.activate("(no group name)")
+	p.expect("#dead-letters .payload", `^"first"$`)
+	p.screenshot("one-dead-letter")
+}
+
+func TestBackButtonReturnsToThePageOfDeadLetters(t *testing.T) {
+	b := harness.StartBroker(t, dataDir(t), nil)
+	for i := range 55 {
+		failMessage(t, b, fmt.Sprint(i))
+	}
+	p := openPage(t, b.URL+"/#/dead-letters")
+	for _, rows := range []string{"^26–50", "^51–55"} {
+		p.activate("Next")
+		p.expect("#dead-letters footer", rows)
+	}
+
+	p.activate("4")
+	p.expect("#messages tbody", "cust-1 4 Dead letter")
+	p.eval("history.back()")
+	p.expect("#dead-letters footer", "^51–55")
+	p.activate("Previous")
+	p.expect("#dead-letters footer", "^26–50")
+	p.activate("Show")
+	p.expect("#dead-letters footer", "^1–25")
+}
+
+func TestDeletedGroupOfADeadLetterIsNoLink(t *testing.T) {
+	b, p := openOrders(t, nil, "")
+	failForBilling(t, b)
+	p.activate("Dead letters")
+	p.expect(`[data-label="Group"] a`, "^billing$")
+
+	call(t, "DELETE", b.URL+"/api/v1/consumer-groups/billing", "", "", nil)
+	p.activate("Show")
+	p.expect(`[data-label="Group"]`, `^billing \(deleted\)$`)
+	p.expect(`[data-label="Group"] a`, "^$")
+}
+
+func TestSeekDoesNotPromiseTheReplaysOfAnotherGroup(t *testing.T) {
+	b, p := openOrders(t, nil, "")
+	failForBilling(t, b)
+	var letters struct{ Messages []struct{ ID string } }
+	call(t, "GET", b.URL+"/api/v1/dlq", "", "", &letters)
+	call(t, "POST", b.URL+"/api/v1/dlq/"+letters.Messages[0].ID+"/replay", "", `{"groupOnly":true}`, nil)
+	call(t, "GET", b.URL+"/api/v1/pop/queue/orders?consumerGroup=shipping&subscriptionMode=all&autoAck=true"+
+		"&batch=100&partitions=3", "", "", nil)
+
+	p.eval(`location.hash = "/group?queue=orders&group=shipping"`)
+	p.fill("to", "1h"+kb.Enter)
+	p.expect("dialog", "Skipped 0 messages Repeated up to 4[56] messages")
+	p.activate("Move the group")
+	p.expect(".notice", "gets up to 4[56] messages again")
 }

@@ -40,7 +40,7 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 	p.expect("#queues tbody", `^orders .* 37 `)
 	p.activate("orders")
 	p.activate("Consumers")
-	p.expect("#groups tbody", `billing 0 .*billing Kafka 37 `)
+	p.expect("#groups tbody", `^billing Kafka 37 .*billing 0 `)
 	p.screenshot("kafka-queue")
 
 	p.activate("Groups")
@@ -172,6 +172,16 @@ func TestLagOfAQueueSaysThatItIsPartial(t *testing.T) {
 	expectLag("many", "1")
 	commit("last", "many", 0, 0)
 	expectLag("many", `1 \+ unknown`)
+	p.activate("many")
+	p.expect(".tiles", `Consumer lag 1 \+ unknown ≥ \d`)
+	p.activate("1 + unknown")
+	p.expect("#groups tbody", "^last Kafka 3,000 ")
+	p.expect("#groups footer", "^1–25 of 51 Previous Next$")
+
+	write("few", "0", 100)
+	commit("audit", "few", 0, 0)
+	p.eval(`location.hash = "/queues?sort=consumerLag"`)
+	p.expect(`#queues :is(td.wide a, [data-label="Consumer lag"])`, "^many 3,000 few 100$")
 
 	write("pair", "0", 5)
 	write("pair", "1", 5)
@@ -180,7 +190,7 @@ func TestLagOfAQueueSaysThatItIsPartial(t *testing.T) {
 	commit("billing", "pair", 1, 5)
 	expectLag("pair", `0 \+ unknown`)
 	p.activate("0 + unknown")
-	p.expect("h1", "^Group audit$")
+	p.expect("#groups tbody", `^audit Kafka 0 \+ unknown .* billing Kafka 0 `)
 	commit("audit", "pair", 1, 5)
 	expectLag("pair", "0")
 }

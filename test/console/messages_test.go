@@ -253,3 +253,17 @@ func TestLongPayloadWithEmojiStaysUsable(t *testing.T) {
 		t.Errorf("a copy of the selected text has %d of %d bytes", len(got), len(payload))
 	}
 }
+
+func TestEscapedTextCanBeRead(t *testing.T) {
+	const payload = `{"city": "K\u00f6ln \ud83d\ude00", "stays": "\\u00f6 \u0022 \u202e \ud83d"}`
+	b := harness.StartBroker(t, dataDir(t), nil)
+	push(t, b, "orders", payload)
+
+	p := openPage(t, b.URL+"/#/messages?queue=orders")
+	p.activate(payload)
+	p.activate("Show readable text")
+	p.expect(".record pre", regexp.QuoteMeta(`{ "city": "Köln 😀", "stays": "\\u00f6 \u0022 \u202e \ud83d" }`))
+	if got := p.copied(".record"); !slices.Equal(got, []string{payload}) {
+		t.Errorf("the button copies %q", got)
+	}
+}

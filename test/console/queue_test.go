@@ -84,7 +84,8 @@ func TestPausedQueueSaysHowManyRecordsWait(t *testing.T) {
 
 	p = openPage(t, b.URL+"/#/lake?queue=orders")
 	p.expect("#mirror", `State paused Waiting \d+ records? `)
-	p.expect("[data-cause=queue_paused]", `orders sinkEnabled=true.* --queue orders --abandon`)
+	broker := " --broker " + regexp.QuoteMeta(b.URL)
+	p.expect("[data-cause=queue_paused] code", `orders sinkEnabled=true`+broker+` .* --abandon`+broker+"$")
 	p.screenshot("paused-queue-lake")
 }
 
@@ -275,4 +276,24 @@ func TestWindowOfAFillReportsNoLoss(t *testing.T) {
 
 	p := openPage(t, b.URL+"/#/window?queue=orders&k=2")
 	p.expect("#records .empty", `^This window has no records\.$`)
+}
+
+func TestSearchOfGroupsBeginsAtTheFirstPage(t *testing.T) {
+	b, p := openOrders(t, nil, "")
+	for i := range 60 {
+		call(t, "GET", fmt.Sprintf("%s/api/v1/pop/queue/orders?subscriptionMode=new&consumerGroup=%c-%02d",
+			b.URL, "xy"[i%2], i), "", "", nil)
+	}
+	p.activate("Groups")
+	p.activate("Next")
+	p.expect("#groups footer", "^26–50 of 60")
+
+	p.activate("y-01")
+	p.expect("h1", "^Group y-01")
+	p.eval("history.back()")
+	p.expect("#groups footer", "^26–50 of 60")
+
+	p.eval(`document.getElementById("search").focus()`)
+	p.press("x")
+	p.expect("#groups footer", "^1–25 of 30")
 }

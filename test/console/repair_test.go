@@ -182,7 +182,7 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.expect("[role=alert]", "in the future")
 
 	p.fill("to", "end"+kb.Enter)
-	p.expect("dialog", "Partition All To The end Skipped 41 messages Repeated 0 messages")
+	p.expect("dialog", "Partition All To The end Skipped up to 41 messages Repeated 0 messages")
 	p.screenshot("seek")
 	p.activate("Cancel")
 
@@ -190,9 +190,9 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.expect("[role=alert]", "cannot send the name")
 	p.fill("partition", "cust-1")
 	p.fill("to", "1h"+kb.Enter)
-	p.expect("dialog", "Partition cust-1 .* Skipped 0 messages Repeated 4 messages")
+	p.expect("dialog", "Partition cust-1 .* Skipped 0 messages Repeated up to 4 messages")
 	p.activate("Move the group")
-	p.expect(".notice", "gets 4 messages again")
+	p.expect(".notice", "gets up to 4 messages again")
 	// All 45 messages are waiting, which shows that the cancelled seek has skipped nothing.
 	p.expect(".tiles", "^Consumer lag 45 ")
 }
@@ -223,7 +223,8 @@ func TestRemovedTime(t *testing.T) {
 	p.activate("Consumers")
 	p.activate("billing")
 	p.fill("to", "30d"+kb.Enter)
-	const warning = "Retention has removed the records before 20.* queen lake replay s3://.* --into orders-restored"
+	const warning = "Retention has removed the records before 20.* queen lake replay s3://.* " +
+		"--into orders-restored --broker"
 	p.expect("dialog", warning)
 	p.screenshot("seek-removed")
 	p.activate("Move the group")

@@ -43,6 +43,17 @@ export function currentRoute() {
   return { page, params: Object.fromEntries(new URLSearchParams(query)) };
 }
 
+// useRemembered is like useState, but also stores the value in the browser's history. So the back
+// button returns to the same page of a list. `name` must be unique within a page.
+export function useRemembered(name, initial) {
+  const [value, setValue] = useState(history.state?.[name] ?? initial);
+  function remember(next) {
+    history.replaceState({ ...history.state, [name]: next }, "");
+    setValue(next);
+  }
+  return [value, remember];
+}
+
 // docLink returns the address of a reference such as docs/reference/status.md#disk-full (see docs/docs.go).
 export const docLink = (reference) =>
   `console/${reference.replace("docs/", "").replaceAll("/", "-").replace(".md", ".html")}`;
@@ -131,7 +142,8 @@ export const isFinal = (error) => error.status === 400 || error.status === 401;
 // useResource loads a path, and polls the path while the tab is visible. Polling stops once
 // `until(data)` is true. A change of `version` loads the path again. The result keeps the old data
 // until new data arrives, also beside an `error`. `stale` is true while the data belongs to another
-// path or version. `hasError(data)` tells whether a response reports a failure.
+// path or version. `hasError(data)` tells whether a response reports a failure. Without a path, nothing
+// is loaded.
 function useResource(path, { until, hasError, expensive = false, version, read }) {
   const [result, setResult] = useState({});
   useEffect(() => {
@@ -156,7 +168,7 @@ function useResource(path, { until, hasError, expensive = false, version, read }
       const tick = POLL_INTERVAL_MS - (Date.now() % POLL_INTERVAL_MS);
       if (active) timer = setTimeout(load, expensive ? Math.max(tick, restAfter(started, failed)) : tick);
     }
-    load(true);
+    if (path) load(true);
     return () => {
       active = false;
       clearTimeout(timer);
@@ -173,6 +185,9 @@ export const getView = (view, params) => request(`console/${view}${queryString(p
 
 // useGroups loads all consumer groups of the caller's tenant.
 export const useGroups = () => useResource("consumer-groups", { expensive: true, read: readGroups });
+
+// useErasure loads the latest erasure of a queue, if `queue` is set.
+export const useErasure = (queue) => useResource(queue && `sinks/erase${queryString({ queue })}`, {});
 
 // useMessages loads a page of the route `messages` or `dlq`. It polls only while the page is empty,
 // because payloads are large.

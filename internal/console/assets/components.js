@@ -1,7 +1,8 @@
 // The parts that several pages use. Preact creates text nodes from all values, and the content
 // security policy forbids parsing markup, so no name or payload can become an element.
 
-import { docLink, link } from "./api.js";
+import { currentRoute, docLink, link } from "./api.js";
+import { operand, otherBroker, withBroker } from "./commands.js";
 import * as format from "./format.js";
 
 const { useLayoutEffect, useRef, useState } = preactHooks;
@@ -88,9 +89,11 @@ export const MissedBadge = ({ group }) =>
   group.missedRecently && html`<${Badge} tone="warning">Missed ${format.plural(group.missed, "message")}<//>`;
 
 // GroupLag shows the largest consumer lag of a queue's groups. Any lag but 0 links to that group.
+// A partial lag links to all groups, because another group may be further behind.
 export function GroupLag({ queue: { name, slowest, lagPartial }, tenant }) {
   const text = format.lag(slowest?.lag, { lagPartial });
-  if (!slowest?.lag && !slowest?.partitionsWithUnknownLag) return text;
+  if (lagPartial) return html`<a href=${link("consumers", { queue: name, tenant })}>${text}</a>`;
+  if (!slowest?.lag) return text;
   return html`<${GroupLink} queue=${name} group=${slowest.name} kafka=${slowest.kafka} tenant=${tenant}>${text}<//>`;
 }
 
@@ -184,15 +187,25 @@ export function Code({ text, shown = text }) {
   `;
 }
 
+// Command is a block with a shell command.
+export function Command({ text }) {
+  const command = withBroker(text);
+  return html`<${Code} text=${command} shown=${format.visibleLines(command)} />`;
+}
+
 // DocLinks shows text, and turns each reference such as docs/tuning.md into a link.
 function DocLinks({ text }) {
   const parts = text.split(/\b(docs\/[\w/-]+\.md(?:#[\w-]+)?)/);
   return parts.map((part, i) => (i % 2 ? html`<a href=${docLink(part)}>${part}</a>` : part));
 }
 
-// Prose is like DocLinks, for text in which backquotes mark commands.
-export const Prose = ({ text }) =>
-  text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : html`<${DocLinks} text=${part} />`));
+// Prose is like DocLinks, for text in which backquotes mark commands. `foreign` means that the text
+// is about another tenant.
+export function Prose({ text, foreign = Boolean(currentRoute().params.tenant) }) {
+  const parts = text.split("`");
+  const code = (i) => html`<code>${withBroker(parts[i], otherBroker(parts[i], parts[i + 1], foreign))}</code>`;
+  return parts.map((part, i) => (i % 2 ? code(i) : html`<${DocLinks} text=${part} />`));
+}
 
 // ProblemBox shows a problem. `tenant` is the caller's own tenant. The box names a tenant only if
 // the problem belongs to another tenant.
@@ -218,7 +231,10 @@ export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
       <h2>${p.title}</h2>
       <p class="scope">${scope.map((part, i) => html`${i > 0 && " · "}${part}`)}</p>
       ${p.detail && html`<p class="detail"><${DocLinks} text=${p.detail} /></p>`}
-      <p><strong>What to do:</strong> <${Prose} text=${p.advice} /> <${Prose} text="See ${p.docs}" /></p>
+      <p>
+        <strong>What to do:</strong> <${Prose} text=${p.advice} foreign=${other || undefined} />${" "}
+        <${DocLinks} text="See ${p.docs}" />
+      </p>
     </article>
   `;
 }
@@ -277,13 +293,8 @@ export function MirrorBadge({ mirror: m }) {
   return html`<${Badge} tone=${tone}>${text}<//>`;
 }
 
-// operand returns a queue's name as the end of a shell command. It returns "", which stands for all queues,
-// for a name that is unsafe to paste even in quotes: one with hidden characters, or with a backslash (fish).
-function operand(name) {
-  if (!name || name.includes("\\") || format.visible(name) !== name) return "";
-  const word = /^[\w./:@-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
-  return name.startsWith("-") ? ` -- ${word}` : ` ${word}`;
-}
+// lakeOf returns what the lake has of a queue, even if no sink mirrors the queue any more.
+export const lakeOf = (queue) => queue.mirror?.lake ?? queue.leftInLake;
 
 export const isEmptyLake = (lake) => lake?.records === 0 && !lake.recordsSince && !lake.recordsPartial;
 
@@ -293,7 +304,7 @@ export function WindowDue({ of: { lake, windowDueSeconds: seconds }, subject, te
   if (!isEmptyLake(lake) || seconds == null) return null;
 
   const when = seconds > 0 ? `in ${format.duration(Math.ceil(seconds))}` : "now";
-  const command = html` To close it now, run <code>queen sink flush --broker ${location.origin}${operand(queue)}</code>`;
+  const command = html` To close it now, run <code>${withBroker(`queen sink flush${operand(queue)}`)}</code>`;
   return html`
     <p id="window-due" class="muted">
       Records reach the lake when their window closes. ${subject} is due ${when}.${!tenant && command}

@@ -12,6 +12,7 @@ const FIELDS = [
   { name: "group", label: "Group", placeholder: "All" },
   { name: "from", label: "Failed from (UTC)", placeholder: format.TIME_EXAMPLE },
   { name: "to", label: "Failed before (UTC)", placeholder: format.TIME_EXAMPLE },
+  { name: "id", label: "ID", placeholder: "Any" },
 ];
 
 const messageLink = (queue, partition, offset) => link("messages", { queue, partition, offset: String(offset) });
@@ -25,6 +26,11 @@ const facts = (d) => [
   ["Group", format.visible(groupName(d.consumerGroup))],
   ["Partition", format.visible(d.partition)],
 ];
+
+const groupCell = (d) =>
+  d.groupDeleted
+    ? html`<${Name} text=${groupName(d.consumerGroup)} /> <span class="muted">(deleted)</span>`
+    : html`<${GroupLink} queue=${d.queue} group=${d.consumerGroup} />`;
 
 const Replayed = ({ response: { queue, partition, consumerGroup, replayedAs, allGroups } }) => html`
   <${Notice}>
@@ -44,8 +50,9 @@ function IfQueueExists({ queue, children }) {
   return result.stale || result.error ? html`<${Pending} result=${result} />` : children;
 }
 
-function NoLetters({ params: { queue, group, from, to } }) {
-  const text = group || from || to ? "No dead letter matches the filters." : "There are no dead letters here.";
+function NoLetters({ params: { queue, group, from, to, id } }) {
+  const isFiltered = group || from || to || id;
+  const text = isFiltered ? "No dead letter matches the filters." : "There are no dead letters here.";
   const empty = html`<${Empty}>${text}<//>`;
   return queue ? html`<${IfQueueExists} queue=${queue}>${empty}<//>` : empty;
 }
@@ -91,14 +98,14 @@ function idBefore(id) {
 }
 
 export function DeadLettersPage({ params }) {
-  const { queue, group } = params;
+  const { queue, group, id } = params;
   const [chosen, setChosen] = useState(); // the dead letter whose replay awaits confirmation
   const [replayed, setReplayed] = useState();
   const [attempts, setAttempts] = useState(0);
   const browsing = useBrowsing(params);
   // A page begins at an ID, because a replay on an earlier page would shift an offset.
   const { upTo, passed = 0 } = browsing.cursor ?? {};
-  const query = { queue, consumerGroup: parseGroupName(group), ...browsing.times, upTo, limit: PAGE_SIZE };
+  const query = { queue, consumerGroup: parseGroupName(group), id, ...browsing.times, upTo, limit: PAGE_SIZE };
   const result = useMessages("dlq", query, `${browsing.search} ${attempts}`);
   const total = !upTo && result.data?.total; // unknown on later pages, and if the list was cut
   const summary = (rows) =>
@@ -113,7 +120,7 @@ export function DeadLettersPage({ params }) {
     {
       label: "Group",
       value: (d) => groupName(d.consumerGroup),
-      cell: (d) => html`<${GroupLink} queue=${d.queue} group=${d.consumerGroup} />`,
+      cell: groupCell,
     },
     { label: "Partition", value: (d) => d.partition, cell: (d) => html`<${Name} text=${d.partition} />` },
     {

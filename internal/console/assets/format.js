@@ -4,10 +4,20 @@ const orDash = (format) => (value) => (value == null || value === "" ? "–" : f
 
 export const count = orDash((n) => n.toLocaleString("en-US"));
 
-// lag is the lag of a group or a queue. A Kafka group's lag is unknown in partitions without a committed offset.
-export const lag = (n, of) => count(n) + (of.partitionsWithUnknownLag || of.lagPartial ? " + unknown" : "");
+// A Kafka group's lag is unknown in partitions without a committed offset, and a queue may have too many groups
+// to compare.
+const isLagPartial = (of) => of.partitionsWithUnknownLag > 0 || of.lagPartial;
+
+const atLeast = (isPartial, text) => (isPartial ? `≥ ${text}` : text);
+
+// lag is the lag of a group or a queue, and lagAge is the age of its oldest message.
+export const lag = (n, of) => count(n) + (isLagPartial(of) ? " + unknown" : "");
+
+export const lagAge = (seconds, of) => atLeast(seconds != null && isLagPartial(of), duration(seconds));
 
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+export const upTo = (n, noun) => (n > 0 ? "up to " : "") + plural(n, noun);
 
 export const compact = orDash((n) =>
   n.toLocaleString("en-US", { notation: n < 10000 ? "standard" : "compact", maximumSignificantDigits: 3 }),
@@ -30,9 +40,9 @@ export const megabytesPerSecond = (n) => bytesPerSecond(n ? n * 1e6 : null);
 
 // lakeRecords and lakeBytes show what a lake has. A total that is counted only from some window on is
 // a lower bound.
-export const lakeRecords = orDash((t) => (t.recordsSince || t.recordsPartial ? "≥ " : "") + count(t.records));
+export const lakeRecords = orDash((t) => atLeast(t.recordsSince || t.recordsPartial, count(t.records)));
 
-export const lakeBytes = orDash((t) => (t.bytesSince || t.bytesPartial ? "≥ " : "") + bytes(t.bytes));
+export const lakeBytes = orDash((t) => atLeast(t.bytesSince || t.bytesPartial, bytes(t.bytes)));
 
 export const duration = orDash((seconds) => {
   if (seconds < 10) return `${Number(seconds.toFixed(seconds < 1 ? 2 : 1))} s`;

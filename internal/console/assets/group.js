@@ -1,7 +1,7 @@
 import { link, post, useView } from "./api.js";
 import {
-  Alert, Card, Code, Confirm, Empty, Facts, Field, Heading, KafkaBadge, MissedBadge, Name, Notice, Outdated, Pending,
-  StuckBadge, Tiles, groupName, html,
+  Alert, Card, Command, Confirm, Empty, Facts, Field, Heading, KafkaBadge, MissedBadge, Name, Notice, Outdated,
+  Pending, StuckBadge, Tiles, groupName, html,
 } from "./components.js";
 import * as format from "./format.js";
 import { OffsetPager, Table, serverList } from "./table.js";
@@ -50,7 +50,7 @@ export function GroupPage({ params }) {
     <${Tiles}
       items=${[
         ["Consumer lag", format.lag(g.lag, g)],
-        ["Oldest", format.duration(g.lag ? g.lagSeconds : null)],
+        ["Oldest", format.lagAge(g.lag ? g.lagSeconds : null, g)],
         !kafka && ["Leased", format.count(g.leased)],
         ["Missed", format.count(g.missed)],
       ]}
@@ -68,8 +68,9 @@ export function GroupPage({ params }) {
   `;
 }
 
+// The counts of a seek include dead letters that were replayed for other groups, which this group never gets.
 const seekEffect = ({ skipped, repeated }) =>
-  `it skips ${format.plural(skipped, "message")}, and gets ${format.plural(repeated, "message")} again`;
+  `it skips ${format.upTo(skipped, "message")}, and gets ${format.upTo(repeated, "message")} again`;
 
 // Removed says that the queue no longer has the time of a seek.
 const Removed = ({ before, oldest, replayCommand }) => html`
@@ -80,7 +81,7 @@ const Removed = ({ before, oldest, replayCommand }) => html`
   ${replayCommand
     ? html`<p>This command copies what the lake has of them into a new queue. If a sink would mirror that queue, it
           first stops and prints how to create it.</p>
-        <${Code} text=${replayCommand} shown=${format.visible(replayCommand)} />`
+        <${Command} text=${replayCommand} />`
     : html`<p>No sink mirrors this queue.</p>`}
 `;
 
@@ -125,9 +126,9 @@ function Seek({ queue, group, onDone }) {
           ["Partition", plan.partition ? format.visible(plan.partition) : "All"],
           ["To", plan.body.toEnd ? "The end" : `${format.time(plan.effect.newTimestamp)} UTC`],
           ["Skipped", html`<b class=${plan.effect.skipped ? "attention" : ""}>
-            ${format.plural(plan.effect.skipped, "message")}
+            ${format.upTo(plan.effect.skipped, "message")}
           </b>`],
-          ["Repeated", html`<b>${format.plural(plan.effect.repeated, "message")}</b>`],
+          ["Repeated", html`<b>${format.upTo(plan.effect.repeated, "message")}</b>`],
         ]}
       />
       ${plan.effect.removed && html`<${Removed} ...${plan.effect.removed[0]} />`}

@@ -1,7 +1,7 @@
 import { link, useGroups } from "./api.js";
 import { Badge, Card, Empty, GroupLink, Name, Outdated, Pending, Prose, groupName, html } from "./components.js";
 import * as format from "./format.js";
-import { Table, numberColumn, serverList } from "./table.js";
+import { Table, lagColumns, numberColumn, serverList } from "./table.js";
 
 const isKafka = (g) => g.protocol === "kafka";
 
@@ -24,8 +24,7 @@ const COLUMNS = [
     // To a Kafka user, Stable would mean that consumers are connected.
     cell: (g) => (g.state === "Stable" ? "–" : html`<${Badge} tone="warning">${g.state}<//>`),
   },
-  { ...numberColumn("Lag", (g) => g.totalLag), cell: (g) => format.lag(g.totalLag, g) },
-  numberColumn("Oldest", (g) => (g.totalLag ? g.maxTimeLag : null), format.duration),
+  ...lagColumns((g) => g.totalLag, (g) => g.maxTimeLag),
   numberColumn("Missed", (g) => g.missedMessages),
 ];
 
@@ -47,7 +46,7 @@ export function GroupsPage({ params }) {
       ${!data && html`<${Pending} result=${result} />`}
       ${cut && html`<div class="body"><p class="attention"><${Prose} text=${cut} /></p></div>`}
       ${rows?.length === 0 && html`<${Empty}>${empty}<//>`}
-      ${rows?.length > 0 && html`<${Table} columns=${COLUMNS} rows=${rows} rowKey=${rowKey} pageSize=${25} />`}
+      ${rows?.length > 0 && html`<${Table} columns=${COLUMNS} ...${{ rows, rowKey, search }} pageSize=${25} />`}
       <${Outdated} result=${result} />
     <//>
   `;

@@ -26,6 +26,7 @@ function extend(list, page) {
     messages: [...list.messages, ...page.messages.map((m) => ({ ...m, values: byName(m.values) }))],
     examined: list.examined + page.examined,
     unreadable: list.unreadable + page.unreadable,
+    deadLettersPartial: list.deadLettersPartial || page.deadLettersPartial,
   };
 }
 
@@ -149,8 +150,20 @@ const liveFacts = (m) => [
   m.traceId && ["Trace ID", m.traceId],
 ];
 
-const facts = (m) => [
+const letterLink = (queue, letter, content) =>
+  html`<a href=${link("dead-letters", { queue, id: letter.id })}>${content}</a>`;
+
+const statusOf = (m) => (m.deadLetters ? ["warning", "Dead letter"] : STATUSES[m.status]);
+
+function statusCell(queue, m) {
+  const [tone, text] = statusOf(m);
+  const badge = html`<${Badge} tone=${tone}>${text}<//>`;
+  return m.deadLetters ? letterLink(queue, m.deadLetters[0], badge) : badge;
+}
+
+const facts = (queue, m) => [
   ...liveFacts(m),
+  ...(m.deadLetters ?? []).map((d) => ["Dead letter of", letterLink(queue, d, format.visible(groupName(d.group)))]),
   m.waitingFor.count > 0 && ["Waiting for", groupsText(m.waitingFor)],
   m.passedBy.count > 0 && ["Passed by", groupsText(m.passedBy)],
 ];
@@ -189,7 +202,7 @@ function typedColumn({ name, type }) {
 }
 
 // summary says what the list has, and how far a search has looked.
-function summary({ messages, examined, examinedTo, unreadable, next }, { search, order }) {
+function summary({ messages, examined, examinedTo, unreadable, deadLettersPartial, next }, { search, order }) {
   const [direction, rest] = order === "oldest" ? ["up", "Newer"] : ["back", "Older"];
   const found = messages.length === 0 ? "No match" : `${format.count(messages.length)} found`;
   const reach = next && examinedTo ? `, ${direction} to ${format.time(examinedTo)} UTC` : "";
@@ -197,6 +210,7 @@ function summary({ messages, examined, examinedTo, unreadable, next }, { search,
     search ? `${found} in ${format.plural(examined, "message")}${reach}.` : `${format.plural(examined, "message")}.`,
     search && next && `${rest} messages have not been searched.`,
     unreadable > 0 && `Left out: ${format.plural(unreadable, "message")} that no node can read.`,
+    deadLettersPartial && "The queue has too many dead letters to mark them all.",
     !next && (search ? "The search has reached the end." : "This is the end of the list."),
   ].filter(Boolean).join(" ");
 }
@@ -242,18 +256,15 @@ function MessageTable({ queue, messages, typed = [], live, onOpen }) {
       `,
     },
     { label: "Offset", numeric: true, value: (m) => m.offset },
-    !live && {
-      label: "Status",
-      value: (m) => STATUSES[m.status][1],
-      cell: (m) => html`<${Badge} tone=${STATUSES[m.status][0]}>${STATUSES[m.status][1]}<//>`,
-    },
+    !live && { label: "Status", value: (m) => statusOf(m)[1], cell: (m) => statusCell(queue, m) },
     ...typed.filter((c) => !repeatsRecord(c)).map(typedColumn),
   ].filter(Boolean);
   const payload = (m) =>
     m.truncated ? html`<${WholePayload} queue=${queue} message=${m} />` : html`<${Payload} text=${m.payload} />`;
 
   return html`<${RecordTable} rows=${messages} ...${{ columns, payload, onOpen }} fixed=${live}
-    facts=${live ? liveFacts : facts} rowKey=${(m) => `${m.createdAt} ${m.offset} ${m.partition}`} />`;
+    facts=${live ? liveFacts : (m) => facts(queue, m)}
+    rowKey=${(m) => `${m.createdAt} ${m.offset} ${m.partition}`} />`;
 }
 
 function List({ query, history }) {

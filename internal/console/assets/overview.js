@@ -1,8 +1,8 @@
 import { link } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, FORMATS, Facts, Name, ProblemBox, Prose, Tiles, WindowDue,
-  concurrencyText, html, lakeTile, lakeURL, mirrorRateTile,
+  BackfillBar, Badge, Card, Command, DeadLetterCount, Empty, FORMATS, Facts, Name, ProblemBox, Prose, Tiles,
+  WindowDue, concurrencyText, html, lakeTile, lakeURL, mirrorRateTile,
 } from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
@@ -10,6 +10,7 @@ import { Table, numberColumn } from "./table.js";
 
 // With many tenants, the overview shows the most urgent of their problems.
 const MAX_PROBLEMS = 10;
+const ALL_PROBLEMS_NOTE = "`queen status` lists them all.";
 
 export function OverviewPage({ overview, params, ownTenant, theme }) {
   const { problems, totals, nodes, sinks } = overview;
@@ -19,7 +20,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
     <h1 class="hidden">Overview</h1>
     ${problems.slice(0, MAX_PROBLEMS).map((p) => html`<${ProblemBox} problem=${p} tenant=${ownTenant} />`)}
     ${problems.length > MAX_PROBLEMS &&
-    html`<p class="muted">And ${problems.length - MAX_PROBLEMS} more: <code>queen status</code> lists them all.</p>`}
+    html`<p class="muted">And ${problems.length - MAX_PROBLEMS} more: <${Prose} text=${ALL_PROBLEMS_NOTE} /></p>`}
     ${sink?.links?.map((l) => html`<${SlowLink} link=${l} />`)}
     ${sink?.backfill && html`<${BackfillBar} backfill=${sink.backfill} sink=${sink} />`}
     ${totals.queues === 0
@@ -67,9 +68,9 @@ const Welcome = () => html`
   <${Card} id="welcome" title="No queues yet">
     <div class="body">
       <p>The first push creates a queue. Push a record:</p>
-      <${Code} text=${`queen push orders '{"order": 1, "total": 42.00}' --broker ${location.origin}`} />
+      <${Command} text=${`queen push orders '{"order": 1, "total": 42.00}'`} />
       <p>Or a file that has one JSON value per line:</p>
-      <${Code} text="queen push orders orders.jsonl --broker ${location.origin}" />
+      <${Command} text="queen push orders orders.jsonl" />
     </div>
   <//>
 `;

@@ -1,6 +1,8 @@
 // Payloads as text. JSON.parse would turn 9007199254740993 into 9007199254740992 and 42.00 into 42,
 // so no payload is ever parsed. These functions only look for the ends of strings and brackets.
 
+import { visible } from "./format.js";
+
 // The indentation stops growing at this depth. Otherwise 10,000 nested arrays would need 200 MB of
 // spaces.
 const MAX_INDENT = 16;
@@ -77,3 +79,12 @@ export function indent(text) {
   }
   return out;
 }
+
+// unescapeText replaces escapes such as \u00f6 in JSON text with their characters. The escapes stay
+// for quotes, backslashes, unpaired surrogates and characters that would hide or reorder text.
+export const unescapeText = (text) =>
+  text.replace(/\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}|\\./gi, (escape) => {
+    if (escape.length === 2) return escape;
+    const character = String.fromCharCode(...escape.split(/\\u/i).slice(1).map((hex) => parseInt(hex, 16)));
+    return /["\\\p{Cs}]/u.test(character) || visible(character) !== character ? escape : character;
+  });

@@ -1,13 +1,14 @@
-import { link, useView } from "./api.js";
+import { link, token, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, FORMATS, Facts, GroupLag, GroupLink, Heading, KafkaBadge,
-  MirrorBadge, MissedBadge, Name, Outdated, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName,
-  html, isEmptyLake, lakeTile, lakeURL, mirrorRateTile, ownerOf,
+  BackfillBar, Badge, Card, Code, Command, DeadLetterCount, Empty, FORMATS, Facts, GroupLag, GroupLink, Heading,
+  KafkaBadge, MirrorBadge, MissedBadge, Name, Outdated, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue,
+  groupName, html, isEmptyLake, lakeOf, lakeTile, lakeURL, mirrorRateTile, ownerOf,
 } from "./components.js";
+import { Erasure, useConfirmedErasure } from "./erasure.js";
 import * as format from "./format.js";
 import { LatestMessages, MessagesTab } from "./messages.js";
-import { Table, numberColumn } from "./table.js";
+import { Table, lagColumns, numberColumn } from "./table.js";
 
 export const QUEUE_TABS = [
   { page: "queue", label: "Overview", Tab: OverviewTab },
@@ -20,7 +21,8 @@ export const QUEUE_TABS = [
 // QueuePage shows what all tabs of a queue share, and the tab that `page` names.
 export function QueuePage({ page, params, overview, ownTenant, theme }) {
   const { queue = "", tenant } = params;
-  const result = useView("queue", { queue, tenant });
+  const byLag = page === "consumers"; // the broker then compares more groups
+  const result = useView("queue", { queue, tenant, sort: byLag && "consumerLag" }, { expensive: byLag });
   const data = result.error?.status === 404 ? undefined : result.data;
   const q = data?.queue;
 
@@ -50,9 +52,10 @@ function MirrorState({ mirror: m, overview, queue, tenant }) {
 
 function OverviewTab({ queue, tenant, data: { queue: q }, overview, ownTenant, theme }) {
   const m = q.mirror;
+  const lake = lakeOf(q);
 
   // With one notice above the tiles, the page still fits into 800 px.
-  let latest = isEmptyLake(m?.lake) ? 4 : 5;
+  let latest = isEmptyLake(lake) ? 4 : 5;
   if (m?.backfill || m?.problem || q.problems?.length > 0) latest = 2;
 
   return html`
@@ -66,11 +69,11 @@ function OverviewTab({ queue, tenant, data: { queue: q }, overview, ownTenant, t
         [
           "Consumer lag",
           html`<${GroupLag} queue=${q} tenant=${tenant} />`,
-          q.slowest?.lag > 0 && format.duration(q.slowest.lagSeconds),
+          q.slowest?.lag > 0 && format.lagAge(q.slowest.lagSeconds, q),
         ],
         ["Dead letters", html`<${DeadLetterCount} count=${q.deadLetters} queue=${queue} tenant=${tenant} />`],
         mirrorRateTile(m),
-        m?.lake && lakeTile(m.lake),
+        lake && lakeTile(lake),
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />
@@ -81,18 +84,23 @@ function OverviewTab({ queue, tenant, data: { queue: q }, overview, ownTenant, t
 
 function LakeTab({ queue, tenant, data, params, overview }) {
   const m = data.queue.mirror;
+  const lake = lakeOf(data.queue);
+  const erasure = useConfirmedErasure(queue, tenant, overview);
+  const erased = erasure && `${erasure.id} ${erasure.state} ${erasure.step}`;
   const lastError = m?.lastError?.problem.cause !== m?.problem?.cause && m?.lastError;
   return html`
     ${m && html`<${MirrorState} mirror=${m} ...${{ overview, queue, tenant }} />`}
+    ${erasure && html`<${Erasure} erasure=${erasure} />`}
     <div class="columns">
-      <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} pause=${data.pause} />
+      <${Mirror} mirror=${m} lake=${lake} skippedBefore=${data.skippedBefore} pause=${data.pause} />
       ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     </div>
-    ${data.sql && html`<${Query} sql=${data.sql} command=${data.ddlCommand} mirror=${m} />`}
+    ${data.sql && html`<${Query} sql=${data.sql} command=${data.ddlCommand} lake=${lake} problem=${m?.problem} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
-    ${m && !tenant && html`<${Windows} queue=${queue} last=${m.k} k=${Number(params.newest) || 0} />`}
+    ${(m || lake) && !tenant &&
+    html`<${Windows} queue=${queue} last=${m?.k} erased=${erased} k=${Number(params.newest) || 0} />`}
     ${data.columns && html`<${TypedColumns} rows=${data.columns} fillAdvice=${data.fillAdvice} />`}
     ${data.notices && html`<${ColumnNotices} rows=${data.notices} />`}
   `;
@@ -106,7 +114,7 @@ function lakeText({ records, bytes, recordsSince, bytesSince }) {
   return html`<${Prose} text="${counted}, ${format.bytes(bytes)}${since(bytesSince)}${advice}" />`;
 }
 
-const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
+const Mirror = ({ mirror: m, lake, skippedBefore, pause }) => html`
   <${Card} id="mirror" title="Sink">
     ${m
       ? html`<${Facts}
@@ -116,12 +124,12 @@ const Mirror = ({ mirror: m, skippedBefore, pause }) => html`
             pause && ["Waiting", (pause.estimated ? "About " : "") + format.plural(pause.records, "record")],
             pause && m.problem?.cause !== "queue_paused" && ["What to do", html`<${Prose} text=${pause.advice} />`],
             ["Complete through", m.completeThrough ? `${format.time(m.completeThrough)} UTC` : "–"],
-            m.lake && ["In the lake", lakeText(m.lake)],
+            lake && ["In the lake", lakeText(lake)],
             skippedBefore && ["Not mirrored", `Records before ${format.time(skippedBefore)} UTC (start: latest)`],
             m.recordsLost > 0 && ["Records lost", format.count(m.recordsLost)],
           ]}
         />`
-      : html`<${Empty}>No sink mirrors this queue.<//>`}
+      : html`<${Empty}>No sink mirrors this queue.${lake && html` Still in the lake: ${lakeText(lake)}`}<//>`}
   <//>
 `;
 
@@ -174,7 +182,7 @@ function IcebergTable({ table: t }) {
 const COLUMNS_NOTE = "A mismatch is a value that a column does not accept. It stays in the payload. " +
   "A decimal or date column counts it unless another decimal or date column accepts it. " +
   "Other columns count it only if no column accepts it. " +
-  "Add and drop columns with `queen queue columns`.";
+  "See `queen queue columns add` and `queen queue columns drop`.";
 
 const NO_WINDOW = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
 
@@ -237,29 +245,30 @@ function ConsumersTab({ queue, tenant, data: { groups, queue: { groupCount: tota
         <${StuckBadge} group=${g} /> <${MissedBadge} group=${g} />
       `,
     },
-    { ...numberColumn("Lag", (g) => g.lag), cell: (g) => format.lag(g.lag, g) },
-    numberColumn("Oldest", (g) => (g.lag ? g.lagSeconds : null), format.duration),
+    ...lagColumns((g) => g.lag, (g) => g.lagSeconds),
     numberColumn("Leased", (g) => (g.kafka ? null : g.leased)),
   ];
+  const partial = `Only ${format.count(groups.length)} of ${format.count(total)} groups are compared, so another ` +
+    "may be further behind. `queen group list` shows all.";
   return html`
     <${Card} id="groups" title="Consumer groups">
       ${groups.length > 0
         ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => `${g.kafka} ${g.name}`} pageSize=${25} />`
         : html`<${Empty}>No group has consumed from this queue.<//>`}
-      ${total > groups.length &&
-      html`<footer><span>The first ${groups.length} of ${format.count(total)} groups, by name</span></footer>`}
+      ${total > groups.length && html`<footer><span><${Prose} text=${partial} /></span></footer>`}
     <//>
   `;
 }
 
 // Windows lists a queue's windows. Loading the list reads manifests from the bucket, so Windows
-// does not poll. It reloads the newest page when the queue has committed another window.
+// does not poll. It reloads the newest page when the queue has committed another window, and any page
+// when `erased`, the progress of an erasure, changes.
 //
 // `k` is the newest window on the page, and 0 means the queue's last window. It is kept in the
 // browser's address, so that the back button returns to the same page.
-function Windows({ queue, last, k }) {
+function Windows({ queue, last, erased, k }) {
   const setK = (newest) => location.replace(link("lake", { queue, newest }));
-  const result = useView("windows", { queue, k }, { until: () => true, version: k || last });
+  const result = useView("windows", { queue, k }, { until: () => true, version: `${k || last} ${erased}` });
   const number = (label, field, show) => numberColumn(label, (w) => (w.error ? null : w[field]), show);
   const columns = [
     {
@@ -274,6 +283,7 @@ function Windows({ queue, last, k }) {
     number("Size", "bytes", format.bytes),
     number("Objects", "objects"),
     number("Lost", "lost"),
+    result.data?.windows.some((w) => w.erased > 0) && number("Erased", "erased"),
   ];
   let body = html`<${Pending} result=${result} />`;
   const { data } = result;
@@ -295,16 +305,18 @@ function Windows({ queue, last, k }) {
 }
 
 const KEYS_NOTE = "In both steps, replace `<ACCESS_KEY>` and `<SECRET_KEY>` with keys that can read the bucket.";
+const TOKEN_NOTE = "Set `QUEEN_TOKEN` first. Otherwise the view lacks the columns that no window has yet.";
 const QUERY_NOTE = "For other engines, see docs/read-the-lake.md#query-with-sql.";
 
-const Query = ({ sql, command, mirror: { lake, problem } }) => html`
+const Query = ({ sql, command, lake, problem }) => html`
   <${Card} id="sql" title="Query the lake with DuckDB">
     <div class="body">
       ${isEmptyLake(lake) && !problem &&
       html`<p>The lake has no record of this queue yet. Until it has one, the command saves no view.</p>`}
       ${sql.startsWith("CREATE OR REPLACE SECRET") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
       <p>1. Save a view of the queue's records:</p>
-      <${Code} text=${command} shown=${format.visibleLines(command)} />
+      ${token.get() && html`<p><${Prose} text=${TOKEN_NOTE} /></p>`}
+      <${Command} text=${command} />
       <p><${Prose} text=${"2. Start `duckdb` in the same directory, and run:"} /></p>
       <${Code} text=${sql} />
       <p><${Prose} text=${QUERY_NOTE} /></p>

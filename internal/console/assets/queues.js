@@ -1,6 +1,6 @@
 import { link, useView } from "./api.js";
 import {
-  Badge, Card, DeadLetterCount, Empty, GroupLag, MirrorBadge, Name, Outdated, Pending, html, ownerOf,
+  Badge, Card, DeadLetterCount, Empty, GroupLag, MirrorBadge, Name, Outdated, Pending, html, lakeOf, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { OffsetPager, Table, serverList } from "./table.js";
@@ -14,7 +14,7 @@ export function QueueList({ page, params, limit }) {
   const { data } = result;
   if (!data) return html`<${Card} id="queues" title="Queues" actions=${field}><${Pending} result=${result} /><//>`;
   const number = (label, key, cell) => ({ label, key, cell, numeric: true });
-  const hasLake = data.queues.some((q) => q.mirror?.lake) || /^lake/.test(params.sort);
+  const hasLake = data.queues.some(lakeOf) || /^lake/.test(params.sort);
   const columns = [
     {
       label: "Queue",
@@ -32,8 +32,8 @@ export function QueueList({ page, params, limit }) {
     number("Consumer lag", "consumerLag", (q) => html`<${GroupLag} queue=${q} tenant=${tenant} />`),
     number("Dead letters", "deadLetters", (q) =>
       html`<${DeadLetterCount} count=${q.deadLetters} queue=${q.name} tenant=${tenant} />`),
-    hasLake && number("Lake records", "lakeRecords", (q) => format.lakeRecords(q.mirror?.lake)),
-    hasLake && number("Lake size", "lakeBytes", (q) => format.lakeBytes(q.mirror?.lake)),
+    hasLake && number("Lake records", "lakeRecords", (q) => format.lakeRecords(lakeOf(q))),
+    hasLake && number("Lake size", "lakeBytes", (q) => format.lakeBytes(lakeOf(q))),
     number("Lake lag", "lag", (q) => format.duration(q.mirror?.lagSeconds)),
     { label: "Sink", key: "sink", cell: (q) => html`<${MirrorBadge} mirror=${q.mirror} />` },
     { label: "Owner", key: "owner", cell: (q) => html`<${Name} text=${ownerOf(q.mirror)} />` },

@@ -1,11 +1,11 @@
 // The parts of a list with payloads. The pages for a window, for a queue's messages and for dead
 // letters use them.
 
-import { link } from "./api.js";
+import { link, useRemembered } from "./api.js";
 import { Code, Facts, Field, Name, Outdated, Pager, Pending, breakAfter, html } from "./components.js";
 import * as format from "./format.js";
 import { parseKafka } from "./kafka.js";
-import { indent } from "./payload.js";
+import { indent, unescapeText } from "./payload.js";
 import { Table } from "./table.js";
 
 const { useLayoutEffect, useMemo, useRef, useState } = preactHooks;
@@ -63,6 +63,19 @@ function LongText({ text, layout }) {
   `;
 }
 
+const readableJSON = (text) => prettyJSON(unescapeText(text));
+
+// JSONText shows JSON as it is stored. If it has escapes for letters, a button shows the letters.
+function JSONText({ text }) {
+  const [readable, setReadable] = useState(false);
+  const hasEscapes = useMemo(() => unescapeText(text) !== text, [text]);
+  const label = readable ? "Show the escapes" : "Show readable text";
+  return html`
+    <${LongText} text=${text} layout=${readable ? readableJSON : prettyJSON} />
+    ${hasEscapes && html`<p><button onClick=${() => setReadable(!readable)}>${label}</button></p>`}
+  `;
+}
+
 // Kind marks a part of a Kafka record whose text alone would mislead: hex, empty, null or tombstone.
 const Kind = ({ of: { kind } }) => kind !== "json" && kind !== "text" && html`<span class="tag">${kind}</span>`;
 
@@ -91,8 +104,7 @@ function KafkaRecord({ record: { timestamp, key, headers, value } }) {
         ["Value", html`<span class="tag">${value.kind}</span>`],
       ]}
     />
-    ${value.text &&
-    html`<${LongText} text=${value.text} layout=${value.kind === "json" ? prettyJSON : plainText} />`}
+    ${value.text && html`<${value.kind === "json" ? JSONText : LongText} text=${value.text} layout=${plainText} />`}
   `;
 }
 
@@ -101,9 +113,7 @@ export function Payload({ text, truncated }) {
   const [raw, setRaw] = useState(false);
   const record = useMemo(() => parseKafka(text, truncated), [text]);
   return html`
-    ${record && !raw
-      ? html`<${KafkaRecord} record=${record} />`
-      : html`<${LongText} text=${text} layout=${prettyJSON} />`}
+    ${record && !raw ? html`<${KafkaRecord} record=${record} />` : html`<${JSONText} text=${text} />`}
     ${truncated && html`<p class="muted">Only the first 8 KiB are shown and copied.</p>`}
     ${record && html`<p><button onClick=${() => setRaw(!raw)}>Show the ${raw ? "record" : "envelope"}</button></p>`}
   `;
@@ -167,9 +177,10 @@ export function RecordTable({ columns, rowKey, payload = rowPayload, facts, acti
 // `restart` is called.
 export function useBrowsing(params) {
   const [restarts, setRestarts] = useState(0);
-  const [state, setState] = useState({});
-  const search = JSON.stringify([params, restarts]);
-  const cursors = state.search === search ? state.cursors : [];
+  const [state, setState] = useRemembered("browsing", {});
+  const filters = JSON.stringify(params);
+  const search = `${filters} ${restarts}`;
+  const cursors = state.filters === filters ? state.cursors : [];
   // An age such as "15m" is converted to a time only once. Otherwise each rendering would request a
   // different time.
   const times = useMemo(() => ({ from: format.parseTime(params.from), to: format.parseTime(params.to) }), [search]);
@@ -177,10 +188,13 @@ export function useBrowsing(params) {
     search,
     times,
     cursor: cursors.at(-1),
-    hasPaged: state.search === search,
-    restart: () => setRestarts(restarts + 1),
-    forward: (cursor) => setState({ search, cursors: [...cursors, cursor] }),
-    back: () => setState({ search, cursors: cursors.slice(0, -1) }),
+    hasPaged: state.filters === filters,
+    restart() {
+      setState({});
+      setRestarts(restarts + 1);
+    },
+    forward: (cursor) => setState({ filters, cursors: [...cursors, cursor] }),
+    back: () => setState({ filters, cursors: cursors.slice(0, -1) }),
   };
 }
 

@@ -1,6 +1,6 @@
 // The table that all pages use. No column is ever cut off.
 
-import { currentRoute, link } from "./api.js";
+import { currentRoute, link, useRemembered } from "./api.js";
 import { Pager, html } from "./components.js";
 import * as format from "./format.js";
 
@@ -71,9 +71,9 @@ function useFit(container, key) {
 //   wide        takes a whole line, without its label, if rows are stacked
 //
 // If the server sorts, `order` is { sort, reverse } and `onOrder` changes it. Otherwise the table
-// sorts its rows itself, and shows `pageSize` rows at a time. `details(row)` may return content to
-// show below a row. With `fixed`, the rows keep their order.
-export function Table({ columns: all, rows, rowKey, details, order, onOrder, fixed, pageSize = Infinity }) {
+// sorts its rows itself, and shows `pageSize` rows at a time. A new `search` begins at the first page.
+// `details(row)` may return content to show below a row. With `fixed`, the rows keep their order.
+export function Table({ columns: all, rows, rowKey, details, order, onOrder, fixed, search, pageSize = Infinity }) {
   const container = useRef();
   const [starts, setStarts] = useState([0]); // the first typed column of this page and of earlier pages
   const first = starts.at(-1);
@@ -83,20 +83,18 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, fix
   const columns = all.filter((c) => c && (!c.typed || shownTyped.includes(c)));
   const below = fit.dense && columns.find((c) => c.fills);
   const inline = columns.filter((c) => c !== below);
-  const [ownOrder, setOwnOrder] = useState({});
-  const [wantedOffset, setOffset] = useState(0);
-  const { sort, reverse } = order ?? ownOrder;
+  const [own, setOwn] = useRemembered(`table ${all.find(Boolean).label}`, {}); // the order and the page
+  const { sort, reverse } = order ?? own;
   const keyOf = (column) => column.key ?? column.label;
   const sorted = order ? rows : sortRows(rows, all.find((c) => c && keyOf(c) === sort), reverse);
-  const offset = wantedOffset < rows.length ? wantedOffset : 0;
+  const offset = own.search === search && own.offset < rows.length ? own.offset : 0;
   const shown = sorted.slice(offset, offset + pageSize);
 
   // The first click sorts, the second reverses, and the third returns to the original order.
   function toggle(column) {
     let next = { sort: keyOf(column) };
     if (sort === next.sort) next = reverse ? {} : { sort, reverse: true };
-    (onOrder ?? setOwnOrder)(next);
-    setOffset(0);
+    (onOrder ?? setOwn)(next);
   }
   const classes = (column) => ["numeric", "typed", "fills", "wide"].filter((name) => column[name]).join(" ");
   const sorts = (column) => !fixed && (rows.length > 1 || sort) && (order || column.value);
@@ -142,13 +140,23 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, fix
         <tbody>${shown.map(body)}</tbody>
       </table>
     </div>
-    <${OffsetPager} offset=${offset} limit=${pageSize} total=${rows.length} onOffset=${setOffset} />
+    <${OffsetPager} offset=${offset} limit=${pageSize} total=${rows.length}
+      onOffset=${(next) => setOwn({ sort, reverse, search, offset: next })} />
   `;
 }
 
 // numberColumn returns a column that shows each value with one of the functions of format.js.
 export const numberColumn = (label, value, show = format.count) =>
   ({ label, value, numeric: true, cell: (row) => show(value(row)) });
+
+// lagColumns returns the columns for a group's lag, and for the age of its oldest message.
+export function lagColumns(lag, seconds) {
+  const age = (g) => (lag(g) ? seconds(g) : null);
+  return [
+    { ...numberColumn("Lag", lag), cell: (g) => format.lag(lag(g), g) },
+    { ...numberColumn("Oldest", age), cell: (g) => format.lagAge(age(g), g) },
+  ];
+}
 
 // OffsetPager moves through `total` rows, up to `maxOffset`. It shows nothing if the rows fit on
 // one page.

@@ -1,10 +1,26 @@
 import { link, useView } from "./api.js";
-import { Card, Code, Empty, Heading, Name, Outdated, Pending, Prose, Tiles, html } from "./components.js";
+import { Card, Code, Command, Empty, Heading, Name, Outdated, Pending, Tiles, html } from "./components.js";
 import * as format from "./format.js";
 import { indent } from "./payload.js";
-import { RecordTable } from "./records.js";
+import { Payload, RecordTable } from "./records.js";
 
-const COMMAND_NOTE = "This command prints all records of the window. For a bucket, it needs the `QUEEN_S3_` settings.";
+const CatCommand = ({ text, prints }) => html`
+  <p>This command prints ${prints}. For a bucket, it needs the <code>QUEEN_S3_</code> settings.</p>
+  <${Command} text=${text} />
+`;
+
+const payload = (r) => html`
+  <${Payload} text=${r.payload} truncated=${r.truncated} />
+  ${r.catCommand && html`<${CatCommand} text=${r.catCommand} prints="the whole record" />`}
+`;
+
+function missingText({ lost, erased }) {
+  const counts = [lost > 0 && `${format.count(lost)} lost`, erased > 0 && `${format.count(erased)} erased`];
+  return counts.filter(Boolean).join(", ");
+}
+
+const unremovedText = (n) =>
+  `The objects may still have ${format.plural(n, "erased record")}, until the erasure has replaced them.`;
 
 // WindowPage shows window `k`. `newest` names the page of the list of windows that has led here.
 export function WindowPage({ params: { queue = "", k, newest } }) {
@@ -33,28 +49,28 @@ export function WindowPage({ params: { queue = "", k, newest } }) {
     ${heading}
     <${Tiles}
       items=${[
-        ["Records", format.count(w.records), w.lost > 0 && `${format.count(w.lost)} lost`],
+        ["Records", format.count(w.records), missingText(w)],
         ["Partitions", format.count(w.partitions)],
         ["Size", format.bytes(w.bytes), format.plural(w.objects, "object")],
         ["From (UTC)", w.start.slice(11, 19), w.start.slice(0, 10)],
         ["To (UTC)", w.end.slice(11, 19), w.end.slice(0, 10)],
       ]}
     />
+    ${w.unremoved > 0 && html`<p class="attention" id="unremoved">${unremovedText(w.unremoved)}</p>`}
     <${Card} id="records" title="First records"
       actions=${data.fromLog && html`<span class="muted">The oldest records still in the broker's log</span>`}>
       <${Outdated} result=${result} />
       ${data.records.length > 0 &&
-      html`<${RecordTable} columns=${columns} rows=${data.records} facts=${facts} pageSize=${10}
+      html`<${RecordTable} columns=${columns} rows=${data.records} facts=${facts} payload=${payload} pageSize=${10}
         rowKey=${(r) => `${r.offset} ${r.partition}`} />`}
       ${data.recordsError && html`<${Empty}>The records cannot be shown: ${data.recordsError}.<//>`}
       ${data.records.length < w.records &&
       html`<div class="body" id="all-records">
-        <p>The console shows ${data.records.length} of ${format.plural(w.records, "record")}.${" "}
-          <${Prose} text=${COMMAND_NOTE} /></p>
-        <${Code} text=${data.catCommand} shown=${format.visible(data.catCommand)} />
+        <p>The console shows ${data.records.length} of ${format.plural(w.records, "record")}.</p>
+        <${CatCommand} text=${data.catCommand} prints="all records of the window" />
       </div>`}
       ${w.records === 0 &&
-      html`<${Empty}>This window has no records.${w.lost > 0 && " Its manifest lists what was lost."}<//>`}
+      html`<${Empty}>This window has no records.${missingText(w) && " Its manifest lists the missing ones."}<//>`}
     <//>
     <${Card} id="manifest" title="Manifest">
       <div class="body">
