@@ -322,7 +322,7 @@ func (f *groupFlags) describeSeek(resp protocol.SeekResponse) string {
 	if f.queue == "" {
 		scope = human.Count(len(resp.Queues), "queue")
 	}
-	return fmt.Sprintf("group %q to %s in %s, which skips %s and repeats %d",
+	return fmt.Sprintf("group %q to %s in %s, which skips %s and repeats %d, at most",
 		resp.ConsumerGroup, position, scope, human.Count(resp.Skipped, "message"), resp.Repeated)
 }
 
