@@ -128,6 +128,13 @@ func (a *ambushes) lay() {
 	a.waiting = waiting
 }
 
+// add adds an ambush to those that wait.
+func (a *ambushes) add(w ambush) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.waiting = append(a.waiting, w)
+}
+
 // stop removes the ambushes, and waits until the nodes that they have crashed are running again.
 func (a *ambushes) stop() {
 	a.mu.Lock()
@@ -158,9 +165,7 @@ func (a *ambushes) reach(s step, in versionIntent) (succeeded bool) {
 		a.sim.count(chosen.situation)
 		return true
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.waiting = append(a.waiting, chosen)
+	a.add(chosen)
 	return false
 }
 

@@ -57,6 +57,7 @@ func (sim *simulation) check() {
 	sim.checkHistory()
 	sim.checkTimestamps()
 	sim.checkPuts()
+	sim.erasures.checkFinal()
 	sim.ambushes.countRedoneWindows()
 	sim.owners.check(sim)
 
@@ -78,16 +79,21 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	o.Now = time.Now()
 	o.Log = sim.machines[rand.IntN(nodes)].running().log()
 	o.Location = sinkapi.NewLocation(sim.s3.Endpoint(), current.bucket, current.prefix)
-	sum, err := audit.Verify(sim.t.Context(), sim.collectedLake(), o, func(f lake.Problem) { sim.fail("%s", f) })
+	sum, err := sim.erasures.audit(o)
 	if err != nil {
 		sim.fail("audit: %v", err)
 	}
 
 	inCurrent := sim.lakeRecords(queue)
-	if sum.Records != inCurrent || (!q.mayRemove && sum.Compared != sum.Records) {
+	logIsComplete := !q.mayRemove && len(sim.erasures.begun(queue)) == 0
+	if sum.Records != inCurrent || (logIsComplete && sum.Compared != sum.Records) {
 		sim.fail("the lake of %s: %s; want %d records", queue, sum, inCurrent)
 	}
-	if sim.hasTables() && table.Records != sum.Records {
+	most := sum.Records
+	if sim.newestEntry(queue).Published.DroppedBefore != "" {
+		most += sum.Erased // the count of dropped records may include the erased ones
+	}
+	if sim.hasTables() && (table.Records < sum.Records || table.Records > most) {
 		sim.fail("the table of %s is %+v, but the lake has %s", queue, table, sum)
 	}
 	sim.checkTotals(queue)
@@ -263,8 +269,11 @@ func (sim *simulation) checkHistory() {
 				want = append(want, r.payload)
 			}
 
-			if q.mayRemove && len(got) < len(want) {
-				want = want[len(want)-len(got):] // retention or a delete has removed the others
+			removed := len(want) - len(got)
+			isTrimmed := removed > 0 &&
+				pushed.acked[removed-1].offset < sim.erasures.trimmedOffsets(queue, fmt.Sprintf("c%d", c))
+			if isTrimmed || (q.mayRemove && removed > 0) {
+				want = want[removed:] // an erasure, retention or a delete has removed the others
 			}
 			if !slices.Equal(got, want) {
 				sim.fail("%s: the log has %d records, %d were acknowledged:\n%s",
@@ -303,11 +312,13 @@ func (sim *simulation) checkTimestamps() {
 
 // checkPuts checks that all uploads to one key had the same body, except for checkpoints, rosters
 // and version hints. A manifest names its sink, so the first manifest may also change with that name.
-// A queue that is mirrored again gets new hour markers.
+// A queue that is mirrored again gets new hour markers. An erasure changes the objects that have its
+// records, and their manifests.
 // A multipart upload has a single part, which counts as the body once the upload is completed.
 func (sim *simulation) checkPuts() {
 	mayRename := sim.operator.plans(wrongName)
-	mayRewind := sim.operator.plans(mirrorAgain, moveAgain)
+	mayRewind := sim.operator.plans(mirrorAgain, moveAgain) || sim.erasures.enabled
+	erased := sim.erasures.changedKeys()
 	sums := map[string]string{}
 	parts := map[string]string{} // by upload id
 
@@ -321,7 +332,7 @@ func (sim *simulation) checkPuts() {
 
 		writesObject := r.Op == "put" || r.Op == "multipart_complete"
 		if !writesObject || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
-			strings.HasSuffix(r.Key, "/version-hint.text") || isRosterKey(r.Key) ||
+			strings.HasSuffix(r.Key, "/version-hint.text") || isRosterKey(r.Key) || erased[r.Key] ||
 			(mayRename && strings.HasSuffix(r.Key, "/windows/0000000001.json")) ||
 			(mayRewind && strings.Contains(r.Key, "/hours/")) ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {

@@ -44,6 +44,14 @@
 // (readers.go). Readers seek at random on random nodes. They must never get a wrong record, and may skip only
 // what is lost, dropped, or from before a move or a remirror. After the faults, every node serves all the rest.
 //
+// In two runs of eleven, operators erase records of four queues, twice each (eraser.go). They make mistakes,
+// confirm late, and request fills, drops, remirrors and deletes meanwhile. An owner waits 120 s after each
+// takeover, so these runs go on after the other faults, with ambushes at the writes of an erasure
+// (erasure_ambush.go). Before each of those writes, the objects and the current table must have every record
+// that is not named, once and unchanged (erasure_checks.go). Once an erasure is done, no object, table, log or
+// history may have its records again. A refused erasure must change nothing, a confirmed one must end, and a
+// lagging group must get every record that is not named. The checks below count an erased record as mirrored.
+//
 // In a quarter of the runs, the link to the bucket has faults too (link.go). Connections become sick: they
 // answer 503 for good, while new connections work. Towards the end of the faults, the link becomes slow and
 // gets a backlog that needs about three minutes. After the last other fault, the rest of that backlog must
@@ -58,7 +66,8 @@
 //   - a delete loses no record, unless it has wait=false;
 //   - every record that was not removed is on every node, exactly once and in order;
 //   - no object appeared before its intent, even if its parts were sent earlier (parts.go);
-//   - no object key had two different bodies, apart from keys that are rewritten, such as the roster;
+//   - no object key had two different bodies, apart from keys that are rewritten, such as the roster
+//     and the files that an erasure changes;
 //   - no two pushes share a timestamp;
 //   - only the holder of a queue's sink lease wrote the queue's KV entries;
 //   - nodes have the same state at the same raft index;

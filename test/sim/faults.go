@@ -239,8 +239,8 @@ func (in injection) failSomeRequests() {
 // resetBucket ends the faults of the bucket. With an even seed, the bucket then still appears empty
 // to the sinks. That has two purposes. It checks that exactly-once delivery does not depend on
 // reads or listings. It also disables the sink's check of the lake's history, which would stop a
-// broken sink before the audit could see the damage. Only a queue that is mirrored again needs a
-// true listing.
+// broken sink before the audit could see the damage. Only a queue that is mirrored again and an
+// erasure need to read the bucket.
 func (sim *simulation) resetBucket() {
 	sim.s3.ClearRules()
 	if sim.bucketAppearsEmpty() {
@@ -251,5 +251,5 @@ func (sim *simulation) resetBucket() {
 }
 
 func (sim *simulation) bucketAppearsEmpty() bool {
-	return sim.seed%2 == 0 && !sim.operator.plans(moveAgain, mirrorAgain)
+	return sim.seed%2 == 0 && !sim.operator.plans(moveAgain, mirrorAgain) && !sim.erasures.enabled
 }

@@ -143,10 +143,14 @@ func (sim *simulation) checkCompactedFilesAfterGC(l collectedLake, queue string,
 	}
 }
 
-// expiredSnapshots counts the snapshots that precede a drop or a compaction which is older than its snapshot age.
+// expiredSnapshots counts the snapshots that precede an erasure, or a drop or a compaction which is older than its
+// snapshot age.
 func (sim *simulation) expiredSnapshots(l collectedLake, queue string, m tableMetadata) (expired int) {
 	for i, s := range m.Snapshots {
 		in, _ := sim.intents.find(path.Base(l.tableRoot(queue)), s.ID) // an unknown intent has the age 0
+		if s.Summary.Operation == "overwrite" {
+			in.SnapshotAge = 0
+		}
 		written := l.modified[strings.TrimPrefix(s.List, "s3://")]
 		if s.Summary.Operation != "append" && time.Since(written) >= time.Duration(in.SnapshotAge)*time.Microsecond {
 			expired = i

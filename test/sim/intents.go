@@ -33,6 +33,7 @@ type versionIntent struct {
 	queue     string
 	version   int64
 	author    *process
+	ofErasure bool // the version is a compaction, and has begun in an erasure's step for the table
 	ofFill    bool // the version is a compaction, and belongs to a fill
 	published bool
 }
@@ -88,7 +89,8 @@ func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) e
 	publishes := known && !in.published && table.Published.Version == id.version
 	if begins {
 		in = versionIntent{TableIntent: *table.Intent, queue: table.Queue, version: id.version, author: proc}
-		in.ofFill = in.Compact && table.Fill.Running()
+		in.ofErasure = in.Compact && proc.erasureOf(table.Queue).Step == sinkstate.EraseFromTable
+		in.ofFill = in.Compact && !in.ofErasure && table.Fill.Running()
 	}
 	if begins || publishes {
 		in.published = publishes
@@ -101,9 +103,12 @@ func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) e
 		sim.count("compaction begun")
 		sim.ambushes.reach(atIntent, in)
 	case in.Compact && publishes:
-		if in.ofFill {
+		switch {
+		case in.ofErasure:
+			sim.count("erasure: version published")
+		case in.ofFill:
 			sim.count(fillPublished)
-		} else {
+		default:
 			sim.count(compactionPublished)
 		}
 		proc.awaitingHint.Store(&in)

@@ -124,9 +124,10 @@ type queueLake struct {
 	paused    bool
 }
 
-// window is a manifest with its records. It is immutable.
+// window is a manifest with the records that it was committed with, even if some are erased. It is immutable.
 type window struct {
 	lake.Manifest
+	key  string // of the manifest, with its bucket
 	text []byte
 	in   lakeStore
 	rows []lakeRow
@@ -134,10 +135,22 @@ type window struct {
 }
 
 type lakeRow struct {
-	Partition string
-	Offset    int64
-	TS        time.Time
-	Payload   json.RawMessage
+	Partition     string
+	Offset        int64
+	TS            time.Time
+	Payload       json.RawMessage
+	TransactionID string
+}
+
+// committedRows returns the window's rows in a new slice.
+func (w *window) committedRows() (rows []lake.Row) {
+	for _, r := range w.rows {
+		rows = append(rows, lake.Row{
+			Partition: r.Partition, Offset: r.Offset, TS: record.MicrosOf(r.TS),
+			TxID: r.TransactionID, Payload: r.Payload,
+		})
+	}
+	return rows
 }
 
 // rewind says that the windows from first on mirror the queue again, starting at the time from.
@@ -304,8 +317,18 @@ func (h *lakeHistory) readWindows() {
 			continue
 		}
 
-		w := &window{text: text, in: h.current, seen: time.Now()}
-		if err := w.read(key); err != nil {
+		w := &window{key: h.current.bucket + "/" + key, text: text, in: h.current, seen: time.Now()}
+		err := json.Unmarshal(text, &w.Manifest)
+		switch {
+		case err != nil:
+		case old != nil && old.in == w.in && len(old.Erased)+len(w.Erased) > 0:
+			h.sim.checkManifest(old, w)
+			w.rows = old.rows
+			w.seen = old.seen
+		default:
+			err = w.readRows(key)
+		}
+		if err != nil {
 			h.sim.fail("cannot read the lake of queue %s: %s: %v", name, key, err)
 		}
 		q.windows[w.K] = w
@@ -320,11 +343,8 @@ func leadingNumber(text string) (n uint64) {
 	return n
 }
 
-// read reads the manifest under key, and its records. If an object is missing, there are none.
-func (w *window) read(key string) error {
-	if err := json.Unmarshal(w.text, &w.Manifest); err != nil {
-		return err
-	}
+// readRows reads the records of the manifest under key. If an object is missing, there are none.
+func (w *window) readRows(key string) error {
 	store := partialLake{lakeStore: w.in, keys: []string{key}}
 	for _, o := range w.Objects {
 		if _, found := w.in.Object(o.Key); found {
@@ -381,12 +401,12 @@ func (h *lakeHistory) windowsOf(queue string) (windows []countedWindow) {
 	return windows
 }
 
-// lakeRecords returns how many records of a queue the current lake has.
+// lakeRecords returns how many records of a queue the current lake has, without the erased ones.
 func (sim *simulation) lakeRecords(queue string) (records int64) {
 	sim.lakes.update()
 	for _, w := range sim.lakes.windowsOf(queue) {
 		if w.current {
-			records += w.Records
+			records += w.LiveRecords()
 		}
 	}
 	return records

@@ -66,7 +66,7 @@ func (w *witness) isUndone(c cluster, offset int64, payload string) bool {
 // read fetches from heldQueue once, checks the response, and returns the next offset. The node must skip none of
 // the records in due.
 func (w *witness) read(proc *process, offset int64, due []ack) int64 {
-	page, ok := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20)
+	page, ok := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20, nil)
 	if !ok {
 		return offset
 	}
@@ -143,7 +143,7 @@ func (s *site) checkNotServed(late []ack) {
 	var offset int64
 	s.retry("read "+heldQueue, func(proc *process) error {
 		for {
-			page, ok := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20)
+			page, ok := proc.fetchHistory(heldQueue, onlyPartition, offset, 1<<20, nil)
 			if !ok {
 				return errors.New("a fetch has failed")
 			}

@@ -232,6 +232,7 @@ func (o *operator) resolveMismatch(p health.Problem) {
 			lakes.askedMove = target
 			lakes.askedRewinds["*"] = lakes.askedRewinds["*"] || o.moveMode == protocol.MoveAgain
 		})
+		var awaitsErasure bool
 		o.command(fmt.Sprintf("move to %s, %s", target, o.moveMode), func(ctx context.Context, proc *process) error {
 			_, err := proc.broker.MoveSink(ctx, protocol.MoveRequest{Sink: sink, Mode: o.moveMode})
 			if err == nil {
@@ -241,8 +242,16 @@ func (o *operator) resolveMismatch(p health.Problem) {
 				o.moveMode = protocol.MoveContinue
 				o.sim.count("operator: advised to continue")
 			}
+			awaitsErasure = err != nil && strings.Contains(err.Error(), "are being erased")
 			return err
 		})
+
+		if awaitsErasure { // which needs nodes with the settings of its lake
+			o.intended.bucket = bound.bucket
+			o.intended.prefix = bound.prefix
+			o.correctAll()
+			o.sim.count("operator: move given up for an erasure")
+		}
 	}
 }
 

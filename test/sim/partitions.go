@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"queen/internal/lake"
 )
 
 // churnClient pushes to a queue with removeEmptyPartitions, and pauses for long enough that the
@@ -17,6 +19,14 @@ type churnClient struct {
 	queueClient
 	retention retention
 	received  map[string][]string // by partition: the payloads, in the order of their first deliveries
+	lags      bool                // the client often leaves its records unconsumed for a while
+}
+
+const churnGroup = "g"
+
+func newChurnClient(h *history, queue string, r retention) *churnClient {
+	c := queueClient{history: h, queue: queue}
+	return &churnClient{queueClient: c, retention: r, received: map[string][]string{}}
 }
 
 // runChurnClients runs one client whose records are removed by age, and one whose records are
@@ -27,11 +37,7 @@ func (h *history) runChurnClients(ctx context.Context) {
 		r.options = maps.Clone(r.options)
 		r.options["removeEmptyPartitions"] = true
 		r.options["dedupWindowSeconds"] = 2 // a queueClient never repeats a push
-		c := churnClient{
-			queueClient: queueClient{history: h, queue: fmt.Sprint("churn", n)},
-			retention:   r,
-			received:    map[string][]string{},
-		}
+		c := newChurnClient(h, fmt.Sprint("churn", n), r)
 
 		g := h.sim.newGenerator(queueStream, len(retentions)+deletedQueues+n)
 		work.Go(func() { c.run(ctx, g) })
@@ -46,13 +52,18 @@ func (c *churnClient) run(ctx context.Context, g generator) {
 		for range 1 + g.IntN(3) {
 			c.push(g)
 		}
-		for range 3 {
+		pops := 3
+		if c.lags {
+			pops = pick(g, 0, 8, 8)
+		}
+		for range pops {
 			c.consume()
 		}
 		sleep(ctx, g.duration(time.Second, 25*time.Second))
 	}
 
-	// Retention by age may remove a message before its delivery. The other kind must not.
+	// Retention by age may remove a message before its delivery. The other kind must not, and an
+	// erasure only if it names the message.
 	for tries := 0; c.retention.needsAcks && len(c.undelivered()) > 0; tries++ {
 		if tries == 300 {
 			c.history.sim.fail("%s: acknowledged, but never delivered: %v", c.queue, c.undelivered())
@@ -67,7 +78,8 @@ func (c *churnClient) run(ctx context.Context, g generator) {
 // consume tries once to pop some messages of a partition and to complete them.
 func (c *churnClient) consume() {
 	sim := c.history.sim
-	path := "/api/v1/pop/queue/" + c.queue + "?consumerGroup=g&subscriptionMode=all&batch=10&leaseSeconds=5"
+	path := "/api/v1/pop/queue/" + c.queue + "?consumerGroup=" + churnGroup +
+		"&subscriptionMode=all&batch=10&leaseSeconds=5"
 	status, text, err := sim.requestAnyNode("GET", path, nil)
 	if err != nil || status == http.StatusNoContent {
 		return
@@ -88,8 +100,8 @@ func (c *churnClient) consume() {
 			c.received[m.Partition] = append(c.received[m.Partition], string(m.Data))
 		}
 		ack := fmt.Appendf(nil,
-			`{"consumerGroup":"g","transactionId":%q,"partitionId":%q,"leaseId":%q,"status":"completed"}`,
-			m.TransactionID, m.PartitionID, m.LeaseID)
+			`{"consumerGroup":%q,"transactionId":%q,"partitionId":%q,"leaseId":%q,"status":"completed"}`,
+			churnGroup, m.TransactionID, m.PartitionID, m.LeaseID)
 		_, _, _ = sim.requestAnyNode("POST", "/api/v1/ack", ack) // after a failure, the message comes again
 	}
 }
@@ -108,7 +120,9 @@ func (c *churnClient) acknowledged() map[string][]storedRecord {
 func (c *churnClient) undelivered() (payloads []string) {
 	for partition, acked := range c.acknowledged() {
 		for _, r := range acked {
-			if !slices.Contains(c.received[partition], r.payload) {
+			isRecord := func(row lake.Row) bool { return string(row.Payload) == r.payload }
+			isDelivered := slices.Contains(c.received[partition], r.payload)
+			if !isDelivered && !c.history.sim.erasures.mayBeErased(c.queue, isRecord) {
 				payloads = append(payloads, r.payload)
 			}
 		}

@@ -38,6 +38,7 @@ import (
 	"queen/internal/lake/audit"
 	"queen/internal/roster"
 	"queen/internal/sink"
+	"queen/internal/sink/table"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
@@ -48,6 +49,7 @@ const (
 	dataDir      = "/data"
 	sinkName     = "default"
 	secretKey    = "never-to-be-seen"
+	parquetCodec = "snappy"
 	walFileBytes = 64 << 10
 	maxWindow    = 5 * time.Second
 	safeGuard    = 200 * time.Millisecond
@@ -285,6 +287,7 @@ func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
 		Dial:    proc.dialBucket,
 
 		Roster:         proc.roster,
+		Erasures:       table.Erasures{Log: proc.broker.LogEraser(cfg.Name), Dir: proc.machine.world.t.TempDir()},
 		VersionBurst:   1,
 		ClusterVersion: func() int { return proc.broker.State().ClusterVersion() },
 	}
@@ -362,7 +365,7 @@ func (proc *process) sinkConfig(tables bool) *config.Sink {
 		PathStyle:          true,
 		Format:             format,
 		Compression:        "zstd",
-		ParquetCodec:       "snappy",
+		ParquetCodec:       parquetCodec,
 		Iceberg:            tables,
 		IcebergCompact:     tables,
 		IcebergInterval:    tableInterval,

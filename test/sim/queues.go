@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -55,9 +56,10 @@ const deletedQueues = 4
 // delete with an unknown outcome may take effect at any time. So if a push has an unknown outcome,
 // the history only notes that its records may exist.
 type queueClient struct {
-	history *history
-	queue   string
-	pushes  int
+	history   *history
+	queue     string
+	partition string // if it is set, it gets all records
+	pushes    int
 }
 
 // runQueueClients runs one client for each kind of retention, and these clients keep their queues.
@@ -159,7 +161,7 @@ func (c *queueClient) push(g generator) {
 		id := fmt.Sprintf("%s-%d-%d", c.queue, c.pushes, i)
 		batch = append(batch, pushedRecord{
 			Queue:         c.queue,
-			Partition:     pick(g, "c0", "c1"),
+			Partition:     cmp.Or(c.partition, pick(g, "c0", "c1")),
 			TransactionID: id,
 			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, c.history.sim.typedFields(c.pushes+i)),
 		})

@@ -32,6 +32,7 @@ const (
 	neglectStream
 	fillStream
 	gcStream
+	erasureStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

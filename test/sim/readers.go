@@ -14,6 +14,7 @@ import (
 	"queen/broker/state/watch"
 	"queen/internal/brokerhttp"
 	nodehistory "queen/internal/history"
+	"queen/internal/lake"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -86,14 +87,21 @@ type historyPage struct {
 	first     int64           // the offsets from the requested one to first-1 were skipped
 }
 
-func (p historyPage) next() int64 { return p.first + int64(len(p.Records)) }
+func (p historyPage) next() int64 {
+	if len(p.Records) == 0 {
+		return p.first
+	}
+	return p.Records[len(p.Records)-1].Offset + 1
+}
 
 // fromLake returns how many of the records the log did not have.
 func (p historyPage) fromLake() int { return int(max(0, min(p.next(), p.partition.Start)-p.first)) }
 
 // fetchHistory reads as a consumer does that resets its offset to the start. ok is false if the request has
-// failed, or the queue was deleted meanwhile.
-func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int64) (page historyPage, ok bool) {
+// failed, or the queue was deleted meanwhile. The page may lack the offsets for which mayBeErased, if set, holds.
+func (proc *process) fetchHistory(
+	queue, partition string, offset, maxBytes int64, mayBeErased func(offset int64) bool,
+) (page historyPage, ok bool) {
 	lookUp := func() (p state.Partition) {
 		_ = proc.broker.State().Read(func(r *state.Reader) error { // the node may have stopped
 			if q, exists := r.Queue(record.DefaultTenant, queue); exists {
@@ -117,11 +125,16 @@ func (proc *process) fetchHistory(queue, partition string, offset, maxBytes int6
 	if errors.Is(page.Err, cli.ErrOffsetOutOfRange) {
 		page.first = max(offset, page.Low)
 	}
-	for i, row := range page.Records {
-		if row.Offset != page.first+int64(i) {
-			proc.machine.world.fail("%s serves offset %d of %s/%s in place of %d",
-				proc.machine, row.Offset, queue, partition, page.first+int64(i))
+	next := page.first
+	for _, row := range page.Records {
+		for next < row.Offset && mayBeErased != nil && mayBeErased(next) {
+			next++
 		}
+		if row.Offset != next {
+			proc.machine.world.fail("%s serves offset %d of %s/%s in place of %d",
+				proc.machine, row.Offset, queue, partition, next)
+		}
+		next++
 	}
 	return page, true
 }
@@ -216,7 +229,12 @@ func (r *historyReader) readAll() {
 func (r *historyReader) read(proc *process, partition string, offset, maxBytes int64) (historyPage, bool) {
 	sim := r.sim
 	committed := sim.lastCommit(proc, r.queue)
-	page, ok := proc.fetchHistory(r.queue, partition, offset, maxBytes)
+	gone := sim.erasures.goneOn(proc, r.queue)
+	page, ok := proc.fetchHistory(r.queue, partition, offset, maxBytes, func(offset int64) bool {
+		return sim.erasures.mayBeErased(r.queue, func(row lake.Row) bool {
+			return row.Partition == partition && row.Offset == offset
+		})
+	})
 	if !ok {
 		return page, false
 	}
@@ -227,6 +245,9 @@ func (r *historyReader) read(proc *process, partition string, offset, maxBytes i
 		if record.MicrosOf(row.Timestamp) < page.partition.Created || r.served[id] != string(row.Payload) {
 			sim.fail("%s serves a wrong record at offset %d of %s/%s: %s",
 				proc.machine, row.Offset, r.queue, partition, row.Payload)
+		}
+		if gone.Has(partition, record.MicrosOf(row.Timestamp), row.Offset) {
+			sim.fail("%s serves the erased offset %d of %s/%s", proc.machine, row.Offset, r.queue, partition)
 		}
 	}
 
@@ -243,8 +264,8 @@ func (r *historyReader) read(proc *process, partition string, offset, maxBytes i
 }
 
 // checkSkip fails if a skipped record is in a window that the node had to serve: a window up to the number
-// committed, in the current series, on a day that was not dropped. The audit of the lake checks that the other
-// records are listed as lost, or were left behind by the operator.
+// committed, in the current series, on a day that was not dropped. An erased record may be skipped. The audit of
+// the lake checks that the other records are listed as lost, or were left behind by the operator.
 func (r *historyReader) checkSkip(proc *process, page historyPage, from int64, committed uint64) {
 	sim := r.sim
 	time.Sleep(time.Millisecond) // so that the node finishes the command that it is applying
@@ -256,6 +277,7 @@ func (r *historyReader) checkSkip(proc *process, page historyPage, from int64, c
 		return
 	}
 
+	erased := sim.erasures.erased(r.queue).MayBeGone
 	lacking := int(page.first - from)
 	for _, w := range windows {
 		for _, row := range w.rows {
@@ -269,6 +291,8 @@ func (r *historyReader) checkSkip(proc *process, page historyPage, from int64, c
 			switch {
 			case !w.current:
 				sim.count(skippedOldSeries)
+			case erased.Has(row.Partition, ts, row.Offset):
+				sim.count("history: records skipped that are erased")
 			case ts < table.Published.FirstDay():
 				sim.count("history: records skipped on a dropped day")
 			default:

@@ -19,7 +19,7 @@ func runScenario(t *testing.T, seed uint64, leaseTTL time.Duration, script func(
 	watchdog := newWatchdog(seed)
 	defer watchdog.start()()
 	synctest.Test(t, func(t *testing.T) {
-		sim := newSimulation(t, seed, nil)
+		sim := newSimulation(t, seed, nil, false)
 		defer watchdog.followClock(26 * time.Hour)() // a script may stop the nodes for a day
 		defer sim.s3.Close()
 		sim.setup.backlog = false

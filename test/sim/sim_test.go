@@ -20,8 +20,8 @@ import (
 )
 
 // fixedSeeds are run by `make sim-fixed`. The last four together plan every action of the operator.
-// In seed 94, the link to the bucket has faults.
-var fixedSeeds = []uint64{1, 3, 4, 5, 53, 94, 1796047441712697917, 1798272274690808945}
+// In seed 94, the link to the bucket has faults. The seeds 32 and 65 have erasures.
+var fixedSeeds = []uint64{1, 3, 4, 5, 32, 65, 53, 94, 1796047441712697917, 1798272274690808945}
 
 // failedSeeds are run by `make sim`. Add every seed that has ever failed. A seed fixes the faults but
 // not the order of goroutines, so also turn each failure into a deterministic test.
@@ -55,6 +55,7 @@ func TestSeedsThatHaveFailed(t *testing.T) {
 //     is "none". By default, a quarter of the seeds have none, among them the seeds 0 to 7.
 //   - SIM_LINK lists the faults of the link to the bucket (see link.go): "slow", "sick", both, or "none".
 //   - SIM_CONSUMERS=false leaves out the consumers.
+//   - SIM_ERASURES=true gives every seed erasures, and false none. By default, two seeds in eleven have them.
 //   - SIM_REPORT=true prints the detailed report even if the seed passes.
 func TestSim(t *testing.T) {
 	withConsumers := os.Getenv("SIM_CONSUMERS") != "false"
@@ -129,6 +130,8 @@ func situations() []string {
 		skippedLost, keptForSink, lostToLimit, deleteRefused,
 		fillPublished, fillCancelled, fillChecked, idleFillChecked, crashInFill, takeoverInFill, cancelInFill,
 		dropInFill, replacedFileKept, replacedFileRemoved,
+		erasureFinished, erasedAgain, erasedAlready, erasedAfterTakeover, erasedAfterSilence, erasureTrimmed,
+		erasureRefused, erasureShown, erasedTableChecked, crashInErasure, latePutInErasure, lateCopyInErasure,
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
@@ -196,12 +199,17 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 		}
 	}
 
+	withErasures := choosesErasures(seed)
+	if text := os.Getenv("SIM_ERASURES"); text != "" {
+		withErasures = text == "true"
+	}
+
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates much, and keeps little
 		watchdog := newWatchdog(seed)
 		defer watchdog.start()()
 		synctest.Test(t, func(t *testing.T) {
-			sim := newSimulation(t, seed, mix)
+			sim := newSimulation(t, seed, mix, withErasures)
 			// This selects the fixed seeds 3 and 94, and no seed that failed before the types existed.
 			sim.hasDecimalsAndDates = seed%7 == 3
 			defer watchdog.followClock(90 * time.Minute)() // a run that fails may wait for most of an hour
@@ -246,6 +254,8 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			work.Go(func() { checkHistoryReaders = sim.runHistoryClients(ctx) })
 			work.Go(func() { sim.link.slowDown(ctx, runTime) })
 			work.Go(func() { sim.link.sickenConnections(ctx) })
+			var erasing sync.WaitGroup
+			erasing.Go(func() { sim.erasures.run(ctx) })
 
 			stopWatching := background(t.Context(), func(ctx context.Context) { sim.states.watch(ctx, sim) })
 			sim.runFaults(ctx, chosen)
@@ -256,6 +266,9 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			if withConsumers {
 				sim.finishConsumers(consumers)
 			}
+			sim.erasures.isLast.Store(true)
+			erasing.Wait()
+			sim.erasures.isLast.Store(false)
 			stopOperator()
 			sim.operator.restoreHealth()
 			stopLinkCheck()

@@ -42,12 +42,13 @@ type simulation struct {
 	ambushes ambushes
 
 	fills     *fills
+	erasures  *erasures
 	collected sync.Map // the keys that gc has removed, with their bucket
 
 	balances []balance // set by check
 }
 
-func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
+func newSimulation(t *testing.T, seed uint64, mix []action, withErasures bool) *simulation {
 	sim := &simulation{world: newWorld(t, seed),
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
@@ -57,6 +58,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim.completeness = completenessChecker{sim: sim, promises: map[string]promise{}}
 	sim.link.sim = sim
 	sim.fills = newFills(sim)
+	sim.erasures = newErasures(sim, withErasures)
 
 	sim.setup = sim.chooseSetup()
 	if sim.hasTables() {
@@ -67,6 +69,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: func(r *http.Request) {
 		sim.objects.onRequest(sim, r)
 		sim.ambushes.onRequest(r)
+		sim.erasures.onRequest(r)
 	}})
 	sim.s3.Script(sim.setup.firstError)
 
@@ -98,6 +101,9 @@ func (sim *simulation) sinkOf(proc *process) *config.Sink {
 	cfg.IcebergSnapshotAge = sim.setup.snapshotAges[proc.machine.id-1]
 	cfg.Start = sim.setup.start
 	cfg.LeaseTTL = sim.setup.leaseTTL
+	if sim.erasures.enabled && sim.seed%3 == 0 {
+		cfg.Layout = "per-partition"
+	}
 	if sim.link.slow {
 		cfg.MultipartThreshold = maxRequestBytes
 	}

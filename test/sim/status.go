@@ -36,6 +36,7 @@ var unrelatedCauses = []health.Cause{
 	health.CauseMissedMessages, health.CauseDeadLetters, health.CauseStuckGroup, health.CauseQueueOption,
 	health.CauseNodeDown, health.CauseRemirror, health.CauseQueuePaused, health.CauseClockDiffers,
 	health.CauseLearner, health.CauseTwoVoters, health.CauseUnencrypted, health.CauseHistoryUnreadable,
+	health.CauseErasureUnfinished,
 }
 
 // status returns what `queen status` shows on this node. ok is false if the node has stopped.
@@ -61,26 +62,45 @@ func (proc *process) status() (status console.Overview, ok bool) {
 // watchStatus checks the status of every running node until ctx ends.
 func (sim *simulation) watchStatus(ctx context.Context) {
 	var logTime record.Micros // of the previous round, so that no status is older
+	var lastRound time.Time
 	for ; ctx.Err() == nil; sleep(ctx, statusInterval) {
+		if sim.erasures.isLast.Load() && time.Since(lastRound) < 10*statusInterval {
+			continue // most of that time is spent waiting
+		}
+		since := lastRound
+		lastRound = time.Now()
+
 		for _, queue := range consumetest.Queues {
 			sim.noteConsumerRecords(queue)
 		}
 		sim.checkStatus(instant{time: time.Now().Add(-statusAge), log: logTime})
 		sim.completeness.check()
+		sim.erasures.checkWrittenFiles(since)
 		if proc := sim.newestNode(); proc != nil {
 			logTime = max(logTime, proc.now().log)
 		}
 	}
 }
 
+// nodeProblems has the problems in the status of a node. It is zero if the node has not answered.
+type nodeProblems struct {
+	proc     *process
+	problems []health.Problem
+}
+
 // checkStatus asks all nodes for their status. If one says Healthy, the lake must be complete as of
 // the instant at.
 func (sim *simulation) checkStatus(at instant) {
 	var healthy, hidesPause [nodes]bool
+	var answers [nodes]nodeProblems
 	var asking sync.WaitGroup
 	for i, m := range sim.machines {
 		asking.Go(func() {
-			status, ok := m.running().status()
+			proc := m.running()
+			status, ok := proc.status()
+			if ok {
+				answers[i] = nodeProblems{proc: proc, problems: status.Problems}
+			}
 			isRelated := func(p health.Problem) bool { return !slices.Contains(unrelatedCauses, p.Cause) }
 			healthy[i] = ok && !slices.ContainsFunc(status.Problems, isRelated)
 			isPause := func(p health.Problem) bool { return p.Cause == health.CauseRemirror }
@@ -88,6 +108,7 @@ func (sim *simulation) checkStatus(at instant) {
 		})
 	}
 	asking.Wait()
+	sim.erasures.checkStatus(answers[:])
 
 	sim.lakes.update()
 	node := slices.Index(healthy[:], true) + 1

@@ -121,7 +121,8 @@ func (sim *simulation) checkVersions(queue string) {
 		if !published[version] {
 			sim.count(compactionAbandoned)
 		}
-		if !published[version] || entry.Published.DroppedBefore != "" {
+		mayListOverwritten := version < entry.Erasure.Version
+		if !mayListOverwritten && (!published[version] || entry.Published.DroppedBefore != "") {
 			sim.verifyVersion(queue, version)
 		}
 	}
