@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,7 +29,11 @@ const (
 	agedPrefix    = "aged-"
 	agedDays      = 2 // the log clock takes a minute to follow each jump of a day
 	windowsPerDay = 3
+	agedBatch     = 50 // the records of a window
 	agedColumn    = "late"
+
+	// erasedAgedPrefix selects the queues that get their round from the operators of erasures_test.go.
+	erasedAgedPrefix = agedPrefix + "2-"
 )
 
 // These steps interfere with a fill. A queue's name ends with its step.
@@ -52,9 +57,12 @@ func stepOf(queue string) string { return queue[strings.LastIndex(queue, "-")+1:
 
 // aged runs the rounds of the aged queues.
 type aged struct {
-	c           *cluster
-	firstDay    string   // the first day that stays after a drop
+	c        *cluster
+	firstDay string // the first day that stays after a drop
+
+	mu          sync.Mutex
 	directories []string // that the remirrors want emptied
+	isEmptied   bool
 }
 
 // newAged pushes the records of the past days. The clocks must be agedDays behind, and are right afterwards.
@@ -91,9 +99,9 @@ func newAged(c *cluster) (*aged, error) {
 func (a *aged) push(batch string, queues ...string) error {
 	var items []harness.Item
 	for _, queue := range queues {
-		for n := range 50 {
+		for n := range agedBatch {
 			items = append(items, harness.Item{
-				Queue: queue, Partition: fmt.Sprint("p", n%3), TxID: fmt.Sprint(batch, "/", n),
+				Queue: queue, Partition: fmt.Sprint("p", n%partitions), TxID: fmt.Sprint(batch, "/", n),
 				Payload: fmt.Sprintf(`{"total":%d.25}`, n),
 			})
 		}
@@ -126,7 +134,7 @@ func (a *aged) waitMirrored(notBefore time.Time, queues ...string) error {
 // run gives one queue after another its round. Once ctx has ended, it no longer pauses between them.
 func (a *aged) run(ctx context.Context, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 400))
-	for _, queue := range agedQueues() {
+	for _, queue := range slices.DeleteFunc(agedQueues(), isErased) {
 		wait(ctx, between(r, 2*time.Second, 25*time.Second))
 		if err := a.round(queue, r); err != nil {
 			a.c.t.Errorf("%s: %v", queue, err)
@@ -165,6 +173,8 @@ func (a *aged) interfere(queue string) error {
 	case stepRemirror:
 		var resp protocol.RemirrorResponse
 		err := a.c.postToAny(protocol.RemirrorPath, protocol.RemirrorRequest{Queue: queue}, &resp)
+		a.mu.Lock()
+		defer a.mu.Unlock()
 		a.directories = append(a.directories, resp.Directories...)
 		return err
 	case stepDelete:
@@ -185,6 +195,7 @@ func (a *aged) audit(t testing.TB) {
 			t.Fatal(err)
 		}
 	}
+	a.isEmptied = true
 	if err := a.waitMirrored(time.Time{}, remaining...); err != nil {
 		t.Fatal(err)
 	}
@@ -208,6 +219,9 @@ func (a *aged) audit(t testing.TB) {
 		t.Error("no table was compacted before its fill: the run proves nothing")
 	}
 }
+
+// wasEmptied reports whether the lake has only those records of a queue that its log had at a remirror.
+func (a *aged) wasEmptied(queue string) bool { return a.isEmptied && stepOf(queue) == stepRemirror }
 
 // checkTable returns nil if the queue's fill is done, and its table has all days that were not dropped.
 func (a *aged) checkTable(queue string, snapshots *[][]tabletest.File) (err error) {

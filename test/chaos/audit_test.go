@@ -71,7 +71,8 @@ func (c *cluster) readPartition(n *node, at partitionKey) (all []fetchedRecord, 
 			}
 		}
 		valid := json.Unmarshal(out, &response) == nil && len(response.Entries) == 1
-		if valid && c.profile.retention && next == 0 && response.Entries[0].LogStartOffset > 0 {
+		mayBeTrimmed := c.profile.retention || isErased(at.queue)
+		if valid && mayBeTrimmed && next == 0 && response.Entries[0].LogStartOffset > 0 {
 			next = response.Entries[0].LogStartOffset
 			continue
 		}
@@ -317,7 +318,7 @@ func (c *cluster) auditTables(t testing.TB, limit time.Duration) {
 		})
 	}
 
-	heads, err := tabletest.Check(tabletest.Dir(c.lake))
+	heads, err := tabletest.Check(lakeWithKeptFiles{Dir: tabletest.Dir(c.lake), kept: tabletest.Dir(c.kept)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -33,6 +34,7 @@ const (
 type bucket struct {
 	server  *http.Server
 	forward *httputil.ReverseProxy
+	trap    atomic.Pointer[trap]
 
 	mu          sync.Mutex
 	fault       bucketFault
@@ -107,7 +109,12 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 
-	switch b.recordRequest(r, body) {
+	fault := b.recordRequest(r, body)
+	if b.serveTrapped(w, r) {
+		return
+	}
+
+	switch fault {
 	case bucketDown:
 		panic(http.ErrAbortHandler)
 	case bucketBusy:
@@ -159,11 +166,12 @@ func (d *responseBuffer) Header() http.Header         { return d.header }
 func (d *responseBuffer) WriteHeader(status int)      { d.status = status }
 func (d *responseBuffer) Write(p []byte) (int, error) { return d.body.Write(p) }
 
-// forget drops the recorded bodies of a directory that an operator has emptied, so that its keys may be used again.
-func (b *bucket) forget(dir string) {
+// forget drops the recorded bodies of the keys with a prefix: a directory that an operator has emptied, or a file that
+// an erasure has changed.
+func (b *bucket) forget(prefix string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.bodies, func(key string, _ map[string]bool) bool { return strings.HasPrefix(key, dir) })
+	maps.DeleteFunc(b.bodies, func(key string, _ map[string]bool) bool { return strings.HasPrefix(key, prefix) })
 }
 
 // rewritten returns the keys that were sent with more than one body, except for checkpoints and

@@ -31,7 +31,7 @@ const (
 const (
 	defaultDuration   = 5 * time.Minute
 	maxExtension      = 15 * time.Minute // extra time to inject each kind of fault
-	setupAndAuditTime = 12 * time.Minute // extra time to start, finish mirroring and audit
+	setupAndAuditTime = 18 * time.Minute // extra time to start, finish the erasures and mirroring, and audit
 	drainLimit        = 2 * time.Minute
 	// noLeaderLimit is the longest time that the cluster may have no leader. No single fault takes
 	// that long to recover from, so a longer time means that the cluster hangs.
@@ -85,6 +85,8 @@ func TestChaos(t *testing.T) {
 	defer stopFills()
 	watching.Go(func() { fills.run(fillCtx) })
 	watching.Go(func() { old.run(fillCtx, seed) })
+	c.erasures = newErasures(c, old, seed)
+	c.erasures.start(fillCtx)
 
 	c.injectFaults(duration, seed)
 	stopFills()
@@ -92,6 +94,7 @@ func TestChaos(t *testing.T) {
 	load.stop()
 	stopWatching()
 	watching.Wait()
+	c.erasures.finish()
 
 	// Wait again, because a follower applies the last entries a moment after the clients have got
 	// their responses.
@@ -100,13 +103,14 @@ func TestChaos(t *testing.T) {
 	}
 	old.audit(run)
 	fills.audit(run)
+	c.erasures.audit(run)
 	c.audit(run, load)
 }
 
 func chaosProfile() profile {
 	return profile{
 		settings: []string{
-			"QUEEN_S3_QUEUES", strings.Join(append(mirroredQueues(), agedPrefix+"*"), ","),
+			"QUEEN_S3_QUEUES", strings.Join(append(mirroredQueues(), agedPrefix+"*", newErasedPrefix+"*"), ","),
 			"QUEEN_S3_ICEBERG_COMPACT", "true",
 			"QUEEN_S3_MEMORY_MB", "256", // the least that allows a compaction or a fill
 		},
@@ -238,7 +242,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	t.Helper()
 	c.auditState(t)
 	log := c.auditReplicas(t, pushedPartitions())
-	auditLog(l.pushers, log).report(t)
+	auditLog(l.pushers, c.erasures.withTrimmed(log)).report(t)
 	auditKV(t, l.kv)
 	maps.Copy(log, c.auditConsumers(t, l.consumers))
 	topic := c.auditReplicas(t, kafkaPartitions())

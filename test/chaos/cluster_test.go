@@ -29,14 +29,16 @@ const (
 
 // cluster is everything that runs: the nodes, their network, and the store behind its proxy.
 type cluster struct {
-	t       testing.TB
-	profile profile
-	nodes   []*node
-	net     *network
-	bucket  *bucket
-	lake    string // the bucket's directory
-	clients *httpClients
-	monitor *monitor
+	t        testing.TB
+	profile  profile
+	nodes    []*node
+	net      *network
+	bucket   *bucket
+	lake     string // the bucket's directory
+	kept     string // a directory; see keepCompactedFiles
+	clients  *httpClients
+	monitor  *monitor
+	erasures *erasures // nil in the soak
 
 	operators sync.RWMutex // each operator holds a read lock during a round; see slowDownDisk
 
@@ -78,6 +80,7 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 
 	gate := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	c.lake = gate.Lake("lake")
+	c.kept = filepath.Join(work, "s3", "kept")
 	c.bucket = newBucket(t, gate.URL)
 	l, err := net.Listen("tcp", hub+":0")
 	if err != nil {

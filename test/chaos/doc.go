@@ -12,6 +12,8 @@
 //	kv_test.go         KV clients and the linearizability model
 //	fills_test.go      an operator who adds columns, fills the tables and runs gc
 //	aged_test.go       fills of earlier days that meet a compaction, a drop, a remirror or a delete
+//	erasures_test.go   operators who erase records twice from a busy queue, aged queues and new ones;
+//	                   erasure_trap_test.go kills an owner meanwhile, and erasure_audit_test.go has the checks
 //	faults_test.go     node, network and disk faults
 //	sick_test.go       faults that stay on one node until the other two have worked around them
 //	goal_test.go       what must hold meanwhile: pushes, the status and the lake

@@ -35,6 +35,7 @@ func briefFaults() []fault {
 		{"kill -9 of the leader", killNode(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
 		{"kill -9 of a follower", killNode((*cluster).follower)},
 		{"kill -9 of an owner", killNode((*cluster).owner)},
+		{"kill -9 of an owner at a write of an erasure", killErasingOwner},
 		{"SIGTERM and start", terminateNode},
 		{"SIGSTOP of the leader past the lease", pauseNode(func(c *cluster, _ *rand.Rand) (*node, error) {
 			return c.leader()

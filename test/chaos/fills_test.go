@@ -108,6 +108,9 @@ func (f *filler) send(req protocol.FillRequest) (*sinkstate.FillProgress, error)
 
 func (f *filler) gc(queue string, minAge time.Duration) error {
 	b, err := harness.Build()
+	if err == nil && isErased(queue) {
+		err = f.c.keepCompactedFiles(queue)
+	}
 	if err != nil {
 		return err
 	}

@@ -90,6 +90,9 @@ func (w *monitor) observeQueues(id int, statuses []queueStatus) {
 // owned.
 func (c *cluster) takeovers() int {
 	count := -len(mirroredQueues()) - len(agedQueues())
+	if c.erasures != nil {
+		count -= int(c.erasures.newQueues.Load())
+	}
 	for _, n := range c.nodes {
 		for _, p := range n.processes() {
 			count += p.Count(" this node owns the queue ")
