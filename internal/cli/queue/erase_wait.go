@@ -21,7 +21,7 @@ func (e *eraser) waitWhile(
 	progress := eraseDisplay{out: e.cmd.ErrOrStderr(), printed: time.Now(), interval: firstNotice}
 	defer progress.closeBar()
 
-	var isBrokerDown bool
+	var isBrokerDown, hasLagged bool
 	for erasure.State == state && erasure.Failure == nil {
 		progress.show(erasure)
 		if err := retry.Sleep(ctx, pollInterval); err != nil {
@@ -37,7 +37,13 @@ func (e *eraser) waitWhile(
 		case isBrokerDown:
 		case err != nil:
 			return erasure, err
-		case resp.Erasure == nil || resp.Erasure.ID != erasure.ID:
+		case precedes(resp.Erasure, erasure):
+			if !hasLagged {
+				cli.Warnf(e.cmd, "a node has not caught up with this erasure, retrying. If the cluster was restored "+
+					"meanwhile, press Ctrl-C and %s", e.again())
+			}
+			hasLagged = true
+		case resp.Erasure.ID != erasure.ID:
 			return erasure, e.replacedError(state)
 		default:
 			erasure = *resp.Erasure
@@ -53,6 +59,16 @@ func (e *eraser) waitWhile(
 			terminal.Escape(erasure.Failure.Key), terminal.Escape(erasure.Failure.Reason), e.again())
 	}
 	return erasure, nil
+}
+
+// precedes reports whether a response describes a time before the known state of an erasure. Each node answers from its
+// own copy of the log, and the next request may reach a node that lags.
+func precedes(resp *sinkstate.ErasureProgress, known sinkstate.ErasureProgress) bool {
+	if resp == nil || resp.ID != known.ID {
+		return resp == nil || resp.ID < known.ID
+	}
+	isUnconfirmed := resp.State == sinkstate.ErasureChecking || resp.State == sinkstate.ErasureChecked
+	return isUnconfirmed && known.State == sinkstate.ErasureRunning
 }
 
 // replacedError says that the queue's latest erasure is no longer ours, which was last seen in this state.

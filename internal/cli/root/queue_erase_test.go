@@ -100,6 +100,7 @@ func TestEraseFollowsTheBroker(t *testing.T) {
 			Failure: &sinkstate.SkippedFile{Key: "a/b.parquet", Reason: "it is damaged"}}
 		done    = &progress{ID: 1, State: sinkstate.ErasureDone, Lake: "s3://lake/q", Found: checked.Found}
 		refused = &progress{ID: 1, State: sinkstate.ErasureRefused, Refusal: "group g is behind"}
+		earlier = &progress{ID: 0, State: sinkstate.ErasureDone}
 		other   = &progress{ID: 2, State: sinkstate.ErasureDone}
 	)
 
@@ -114,6 +115,8 @@ func TestEraseFollowsTheBroker(t *testing.T) {
 		"already running": {responses: []*progress{running, done}, texts: []string{"following the erasure"}},
 		"failure": {responses: []*progress{checked, running, failed}, code: cli.ExitFailed,
 			texts: []string{"cannot change a/b.parquet: it is damaged", "run `queen queue erase orders "}},
+		"a node lags": {responses: []*progress{checking, earlier, checked, running, checked, checking, failed},
+			code: cli.ExitFailed, texts: []string{"has not caught up", "cannot change a/b.parquet"}},
 		"refused late": {responses: []*progress{checked, running, refused}, code: cli.ExitFailed,
 			texts: []string{"group g is behind"}},
 		"replaced early": {responses: []*progress{checking, other}, code: cli.ExitFailed,
