@@ -112,7 +112,8 @@ func (a *aged) push(batch string, queues ...string) error {
 // waitMirrored waits until the log clock has reached notBefore, and the lake has all records of the queues.
 func (a *aged) waitMirrored(notBefore time.Time, queues ...string) error {
 	var since lakerecord.Micros
-	return poll(2*drainLimit, func() error { // a remirror waits for late requests
+	// A remirror waits 120 s for late requests, and twice as long while the log clock is ahead.
+	return poll(3*drainLimit, func() error {
 		var resp protocol.CompletenessResponse
 		if _, err := a.c.nodes[0].get(a.c.clients.slow, protocol.CompletenessPath, &resp); err != nil {
 			return err

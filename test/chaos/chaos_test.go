@@ -31,7 +31,7 @@ const (
 const (
 	defaultDuration   = 5 * time.Minute
 	maxExtension      = 15 * time.Minute // extra time to inject each kind of fault
-	setupAndAuditTime = 18 * time.Minute // extra time to start, finish the erasures and mirroring, and audit
+	setupAndAuditTime = 20 * time.Minute // extra time to start, finish the erasures and mirroring, and audit
 	drainLimit        = 2 * time.Minute
 	// noLeaderLimit is the longest time that the cluster may have no leader. No single fault takes
 	// that long to recover from, so a longer time means that the cluster hangs.

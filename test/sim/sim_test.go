@@ -20,8 +20,8 @@ import (
 )
 
 // fixedSeeds are run by `make sim-fixed`. The last four together plan every action of the operator.
-// In seed 94, the link to the bucket has faults. The seeds 32 and 65 have erasures.
-var fixedSeeds = []uint64{1, 3, 4, 5, 32, 65, 53, 94, 1796047441712697917, 1798272274690808945}
+// In seed 94, the link to the bucket has faults. The seeds 21 and 32 have erasures.
+var fixedSeeds = []uint64{1, 3, 4, 5, 21, 32, 53, 94, 1796047441712697917, 1798272274690808945}
 
 // failedSeeds are run by `make sim`. Add every seed that has ever failed. A seed fixes the faults but
 // not the order of goroutines, so also turn each failure into a deterministic test.
