@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/state"
@@ -90,7 +91,11 @@ func (f *searchFixture) search(c *rawClient, partition int, from int64) string {
 	request.Topics = []kmsg.ListOffsetsRequestTopic{
 		{Topic: "orders", Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}},
 	}
-	found := c.roundTrip(request).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
+	var found kmsg.ListOffsetsResponseTopicPartition
+	waitUntil(f.t, "the search has ended", func() bool { // a client asks again while the downloads go on
+		found = c.roundTrip(request).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
+		return found.ErrorCode != kerr.NotLeaderForPartition.Code
+	})
 	return fmt.Sprint(outcome(found.ErrorCode, found.Offset), " at ", found.Timestamp)
 }
 

@@ -198,7 +198,9 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 			}
 
 			status, text := id.send(t, route.Method, path+query, body)
-			if status >= 300 && status != 404 && !strings.Contains(text, "is not registered") {
+			lacksSink := strings.Contains(text, "is not registered") ||
+				(path+query == protocol.ErasePath && status == 400 && strings.Contains(text, "eras"))
+			if status >= 300 && status != 404 && !lacksSink {
 				t.Errorf("%s %s: %d %s", route.Method, path, status, text)
 			}
 			if _, rest, ok := strings.Cut(text, "safeTimeDegraded"); ok {

@@ -55,6 +55,8 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 				resp.Expect(denial)
 			} else if path == protocol.ExcludePath {
 				resp.Expect("400 bad_request", "is not registered")
+			} else if path == protocol.ErasePath { // the POST, which no tenant may send
+				resp.Expect("400 bad_request", "eras")
 			} else if resp.Outcome != "201" && resp.Outcome != "204" && !isMissingResource(resp) {
 				resp.Expect("200")
 			}

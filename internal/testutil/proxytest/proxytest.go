@@ -147,7 +147,9 @@ func ConsumerRequest(route api.Route, queue string) (query, body string) {
 	const ack = `{"partitionId":"1","transactionId":"1"}`
 	name := route.Pattern[strings.LastIndex(route.Pattern, "/")+1:]
 	if route.Method != "POST" {
-		queries := map[string]string{"pop": "?namespace=", "dlq": "?queue=", "fill": "?count=true&queue="}
+		queries := map[string]string{
+			"pop": "?namespace=", "dlq": "?queue=", "fill": "?count=true&queue=", "erase": "?queue=",
+		}
 		if queries[name] == "" {
 			return "", ""
 		}
@@ -160,6 +162,7 @@ func ConsumerRequest(route api.Route, queue string) (query, body string) {
 		"locks":        `{"operations":[{"op":"get","name":"l"}]}`,
 		"exclude":      `{"sink":"default","queue":"` + queue + `"}`,
 		"fill":         `{"queue":"` + queue + `","cancel":true}`,
+		"erase":        `{"queue":"` + queue + `","confirm":1}`,
 		"subscription": `{"subscriptionTimestamp":0}`,
 		"timers": `{"operations":[{"op":"schedule","queue":"` + queue +
 			`","timerKey":"k","delayMs":1000000000,"payload":"MQ=="}]}`,
