@@ -50,7 +50,8 @@ func copyRecipes(sh clitest.Shell) map[string]string {
 func TestCopyRecipesKeepTheProtections(t *testing.T) {
 	rounds.Slow(t)
 	t.Parallel()
-	l := clitest.StartLake(t, "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32), "QUEEN_DEFAULT_RETENTION_SECONDS=60")
+	l := clitest.StartLake(t, "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32),
+		"QUEEN_DEFAULT_RETENTION_SECONDS=86400")
 	sources := map[string]string{"plain": "false", "secret": "true"}
 	for source, encrypted := range sources {
 		l.Expect(cli.ExitOK, "queue create "+source+" encryptionEnabled="+encrypted)
