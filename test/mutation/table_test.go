@@ -53,7 +53,8 @@ var table = []mutation{
 		invariant: erasure, description: "an erasure also removes a record that is not named",
 		file: "internal/sink/erase/window.go", from: "m.Erased = m.Erased.Union(records)",
 		to:  "m.Erased = m.Erased.Union(records).Union(record.Runs{{Partition: \"a\", TS: *m.MinTS, From: 2, To: 2}})",
-		pkg: "internal/node", test: "TestErasureRemovesOnlyTheNamedRecords/parquet", wantMessage: "the record a3 has changed",
+		pkg: "internal/node", test: "TestErasureRemovesOnlyTheNamedRecords/parquet",
+		wantMessage: "the record a3 has changed",
 	},
 	{
 		invariant: erasure, description: "an object is overwritten although a new table lists it again",
