@@ -53,8 +53,7 @@ var table = []mutation{
 		invariant: erasure, description: "an erasure also removes a record that is not named",
 		file: "internal/sink/erase/window.go", from: "m.Erased = m.Erased.Union(records)",
 		to:  "m.Erased = m.Erased.Union(records).Union(record.Runs{{Partition: \"a\", TS: *m.MinTS, From: 2, To: 2}})",
-		pkg: "internal/node", test: "TestErasureRemovesOnlyTheNamedRecords/parquet",
-		wantMessage: "the record a3 has changed",
+		pkg: "internal/node", test: "TestErasureRemovesOnlyTheNamedRecords", wantMessage: "the record a3 has changed",
 	},
 	{
 		invariant: erasure, description: "an object is overwritten although a new table lists it again",
@@ -70,7 +69,7 @@ var table = []mutation{
 		invariant: erasure, description: "an object is replaced before its manifest names the new hash",
 		file: "internal/sink/erase/window.go", from: "if err := m.save(ctx); err != nil || !slices",
 		to:  "if !slices",
-		pkg: "internal/node", test: "TestErasureFinishesAfterACrashAtAnyWrite/lost_response",
+		pkg: "internal/node", test: "TestErasureFinishesAfterACrashAtAnyWrite",
 		wantMessage: "the manifest does not name the hash",
 	},
 	{
@@ -374,7 +373,8 @@ var table = []mutation{
 	},
 	{
 		invariant: tables, description: "a filled file names a compacted file as its original",
-		file: "internal/iceberg/replace.go", from: "originals = s.originals", to: "_ = s.originals",
+		file: "internal/iceberg/replace.go", from: "append(manifest.Replaces, s.Originals...)",
+		to:  "append(manifest.Replaces, Original{Key: s.Key, Records: s.Records})",
 		pkg: "internal/iceberg", test: "TestFillReplacesObjectsOfAnySizeAndCompactedFiles",
 		wantMessage: "is in no such window",
 	},
@@ -703,8 +703,8 @@ var table = []mutation{
 	},
 	{
 		invariant: pointer, description: "any manifest under the key counts as a finished upload of this intent",
-		file: "upload/find.go", from: "if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {",
-		to:  "if m == nil {",
+		file: "upload/find.go", from: "(m == nil || m.hasExtraText || !m.matchesIntent(id, in)) {",
+		to:  "m == nil {",
 		pkg: "internal/sink", test: "TestForeignManifestIsNotTaken", wantMessage: "its manifest says sha256",
 	},
 	{
