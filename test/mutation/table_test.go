@@ -52,7 +52,8 @@ var table = []mutation{
 	{
 		invariant: erasure, description: "an erasure also removes a record that is not named",
 		file: "internal/sink/erase/window.go", from: "m.Erased = m.Erased.Union(records)",
-		to:  "m.Erased = m.Erased.Union(records).Union(record.Runs{{Partition: \"a\", TS: *m.MinTS, From: 2, To: 2}})",
+		to: "m.Erased = m.Erased.Union(records); if m.K == 1 { " +
+			`m.Erased = m.Erased.Union(record.Runs{{Partition: "a", TS: *m.MinTS, From: 2, To: 2}}) }`,
 		pkg: "internal/node", test: "TestErasureRemovesOnlyTheNamedRecords", wantMessage: "the record a3 has changed",
 	},
 	{
